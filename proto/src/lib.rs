@@ -24,5 +24,8 @@ mod generated {
 /// The most transactions in one `BatchTxn` call.
 pub const BATCH_TXNS_MAX: usize = 128;
 
+/// Metadata of a Range: the bytes of key-values at which the response ends, as if at its `limit`. It has at least one. etcd ignores this.
+pub const PAGE_BYTES_METADATA: &str = "xebec-page-bytes";
+
 /// All descriptors as an encoded `google.protobuf.FileDescriptorSet`, for reflection.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

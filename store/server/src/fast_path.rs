@@ -225,6 +225,7 @@ impl FastPath {
     /// Serves a Range from the list cache, or encodes it directly from the store's types.
     async fn range(&self, request: tonic::Request<RangeRequest>, call: &mut Call) -> Result<Answer, Status> {
         let context = &self.0.0;
+        let page_bytes = range_read::page_bytes(request.metadata())?;
         let (view, range) = self.0.open_range(request).await?;
         call.begin_range();
 
@@ -233,12 +234,15 @@ impl FastPath {
             context.member.feed().with_events(|events| events.has_changed(range, after, through)) == Some(false)
         };
         let header = context.header(revision);
-        if let Some(body) = context.lists.find(&range, revision, is_unchanged) {
+        if let Some(body) = context.lists.find(&range, revision, is_unchanged)
+            && page_bytes.is_none_or(|page_bytes| body.len() <= page_bytes)
+        {
             let share = context.responses.reserve(body.len(), ResponseBudget::deadline()).await?;
             return Answer::of(&header, body, Some(share));
         }
 
-        let (response, share) = range_read::read(context, view, range.clone()).await?;
+        let (response, share) = range_read::read(context, view, range.clone(), page_bytes).await?;
+        let is_cut_short = response.more && i64::try_from(response.kvs.len()) != Ok(range.limit);
         let body = if response.kvs.len() > ENCODED_HERE_MAX {
             // Encoding a large response here would delay the other connections on this thread.
             blocking(move || Ok(encode::range_body(&response))).await?
@@ -246,7 +250,10 @@ impl FastPath {
             encode::range_body(&response)
         };
 
-        context.lists.offer(&range, revision, &body);
+        // Another client may want the whole page.
+        if !is_cut_short {
+            context.lists.offer(&range, revision, &body);
+        }
         Answer::of(&header, body, share)
     }
 }

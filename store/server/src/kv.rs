@@ -92,8 +92,9 @@ impl Kv for KvService {
     type RangeStreamStream = Pin<Box<dyn Stream<Item = Result<pb::RangeStreamResponse, Status>> + Send>>;
 
     async fn range(&self, request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
+        let page_bytes = range_read::page_bytes(request.metadata())?;
         let (view, range) = self.open_range(request).await?;
-        let (response, share) = range_read::read(&self.0, view, range).await?;
+        let (response, share) = range_read::read(&self.0, view, range, page_bytes).await?;
         let header = self.0.header(response.revision);
         Ok(holding(share, convert::range_response(Some(header), response)))
     }

@@ -8,8 +8,8 @@ use std::{
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::{Stream, stream};
-use tonic::Status;
-use xebec_proto::etcdserverpb as pb;
+use tonic::{Status, metadata::MetadataMap};
+use xebec_proto::{PAGE_BYTES_METADATA, etcdserverpb as pb};
 use xebec_store_core::{
     KeyRange, KeyValue, Range, RangeResponse, ReadView, RequestError, Revision, SortOrder, SortTarget, evaluate_range,
     evaluate_range_within,
@@ -33,22 +33,88 @@ const VIEW_HELD_MAX: Duration = Duration::from_secs(10);
 /// A response and its budget reservation, which must live until the response is sent.
 pub(crate) type Budgeted = (RangeResponse, Option<Reservation>);
 
+/// The size at which a client wants its page to end.
+pub(crate) fn page_bytes(metadata: &MetadataMap) -> Result<Option<usize>, Status> {
+    let Some(value) = metadata.get(PAGE_BYTES_METADATA) else { return Ok(None) };
+    let bytes = value.to_str().ok().and_then(|text| text.parse().ok());
+    bytes.map(Some).ok_or_else(|| Status::invalid_argument(format!("xebec: {PAGE_BYTES_METADATA} must be a number")))
+}
+
 /// Reads a range: a single key inline, anything else on a blocking thread.
-pub(crate) async fn read(context: &Context, view: Arc<View>, range: Range) -> Result<Budgeted, Status> {
+pub(crate) async fn read(
+    context: &Context,
+    view: Arc<View>,
+    mut range: Range,
+    page_bytes: Option<usize>,
+) -> Result<Budgeted, Status> {
     if matches!(range.range, KeyRange::Key(_)) {
         let response = evaluate_range(&*view, &range).map_err(IntoStatus::into_status)?;
         let response = response.map_err(IntoStatus::into_status)?;
         let share = metered::reserve(context, weight_bytes(&response.kvs)).await?;
         return Ok((response, share));
     }
+
+    let mut page = PageSize::new(page_bytes);
     let attempt = move |meter: &mut Meter| {
-        let read = evaluate_range_within(&*view, &range, &mut |kv| meter.charge(kv))?;
+        page.restart();
+        let mut read = evaluate_range_within(&*view, &range, &mut |kv| {
+            page.add(kv)?;
+            meter.charge(kv)
+        })?;
+
+        // Read again with a limit, so that `more` and `count` are right. Only pages of large values pay for that.
+        if let Some(keys) = page.take_overflow() {
+            range.limit = if range.limit > 0 { range.limit.min(keys) } else { keys };
+            meter.keep(0);
+            read = evaluate_range_within(&*view, &range, &mut |kv| meter.charge(kv))?;
+        }
+
         if let Some(Ok(response)) = &read {
             meter.keep(weight_bytes(&response.kvs));
         }
         Ok(read)
     };
     metered::read(context, FIRST_RESERVATION_BYTES, attempt).await
+}
+
+/// Counts the key-values that fit in a page.
+struct PageSize {
+    /// `None` without a bound, and once the range's limit stands for it.
+    bytes_max: Option<usize>,
+    bytes: usize,
+    keys: i64,
+}
+
+impl PageSize {
+    fn new(bytes_max: Option<usize>) -> Self {
+        Self { bytes_max, bytes: 0, keys: 0 }
+    }
+
+    fn restart(&mut self) {
+        *self = Self::new(self.bytes_max);
+    }
+
+    fn add(&mut self, kv: &KeyValue) -> ControlFlow<()> {
+        self.bytes += kv.weight_bytes();
+        if self.overflows() {
+            return ControlFlow::Break(());
+        }
+        self.keys += 1;
+        ControlFlow::Continue(())
+    }
+
+    fn overflows(&self) -> bool {
+        self.bytes_max.is_some_and(|bytes_max| self.bytes > bytes_max)
+    }
+
+    /// The limit that keeps the page within its bound, if the last read went beyond that.
+    fn take_overflow(&mut self) -> Option<i64> {
+        if !self.overflows() {
+            return None;
+        }
+        self.bytes_max = None;
+        Some(self.keys.max(1))
+    }
 }
 
 fn weight_bytes(kvs: &[KeyValue]) -> usize {

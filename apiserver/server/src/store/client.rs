@@ -33,8 +33,10 @@ use xebec_proto::etcdserverpb::{CompactionRequest, RangeRequest, RangeResponse, 
 use xebec_store_write_coalescing::CoalescingStream;
 use xebec_traces::SpanKind;
 
-/// Largest message accepted from the store, in bytes; a page of 500 objects of 1.5 MiB would be more, so pages are small.
+/// Largest message accepted from the store, in bytes.
 pub(super) const MESSAGE_BYTES_MAX: usize = 512 * 1024 * 1024;
+/// A page of a range ends at this size, whatever its number of keys. etcd, and release 0.4, go by the number alone.
+const PAGE_BYTES: usize = 8 * 1024 * 1024;
 /// Pause between two rounds over all endpoints.
 pub(super) const ROUND_PAUSE: Duration = Duration::from_millis(50);
 /// For connecting, and for a ping. A request turns to another endpoint sooner, and a broken connection ends all watches.
@@ -208,7 +210,7 @@ impl Store {
         values.ok_or_else(|| StoreError::Refused("a transaction's response lacks a result".into()))
     }
 
-    /// Reads `[start, end)`, at `revision` or now (0), at most `limit` keys (0: all).
+    /// Reads `[start, end)`, at `revision` or now (0), at most `limit` keys. Large values end the page sooner.
     pub async fn list(&self, start: &[u8], end: &[u8], limit: i64, revision: i64) -> Result<Page, StoreError> {
         self.range(RangeRequest {
             key: Bytes::copy_from_slice(start),
@@ -289,8 +291,14 @@ impl Store {
     async fn range_encrypted(&self, request: RangeRequest) -> Result<Page, StoreError> {
         let deadline = Instant::now() + self.timeouts.request();
         let span = xebec_traces::child(SpanKind::Client, RANGE_SPAN);
-        let answer =
-            self.ask(&request, deadline, |mut client, request| async move { client.range(request).await }).await;
+        let is_page = !request.range_end.is_empty();
+        let call = |mut client: KvClient<Channel>, mut request: Request<RangeRequest>| async move {
+            if is_page {
+                request.metadata_mut().insert(xebec_proto::PAGE_BYTES_METADATA, PAGE_BYTES.into());
+            }
+            client.range(request).await
+        };
+        let answer = self.ask(&request, deadline, call).await;
         span.end(answer.as_ref().err());
 
         let page = page(answer?);

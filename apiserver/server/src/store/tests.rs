@@ -187,3 +187,20 @@ async fn an_epoch_that_moved_on_refuses_nobody() {
     let Ok(Outcome::Failed(current)) = store.commit(&put("/r/e", "1", 0)).await else { panic!("accepted") };
     assert_eq!(current.len(), 1, "the epoch is nobody else's business");
 }
+
+#[tokio::test]
+async fn a_page_of_large_values_ends_before_its_limit_and_counts_the_rest() {
+    let (_running, store) = RunningStore::start().await;
+    for number in 0..12 {
+        let puts = vec![(format!("/r/{number:02}"), Bytes::from(vec![b'x'; 1_000_000]))];
+        store.commit(&Txn { puts, ..Txn::default() }).await.expect("answer");
+    }
+
+    // Twice: the store keeps the response to a list that is repeated.
+    for _ in 0..2 {
+        let first = store.list(b"/r/", b"/r0", 500, 0).await.expect("a page");
+        assert_eq!((first.kvs.len(), first.more, first.count), (8, true, 12));
+    }
+    let rest = store.list(b"/r/08", b"/r0", 500, 0).await.expect("a page");
+    assert_eq!((rest.kvs.len(), rest.more, rest.count), (4, false, 4));
+}
