@@ -26,6 +26,7 @@ use tracing_subscriber::{
     },
     registry::LookupSpan,
 };
+use xebec_machine::text::escape_controls;
 use xebec_store::{LogFlags, LogFormat, LogLevel};
 
 use repeats::Limited;
@@ -188,7 +189,15 @@ impl<'a> MakeWriter<'a> for Outputs {
 }
 
 impl Write for Outputs {
-    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+    /// Gets one whole event. Its fields may hold names that a tenant chose.
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        if event.is_empty() {
+            return Ok(0);
+        }
+
+        let text = String::from_utf8_lossy(event.strip_suffix(b"\n").unwrap_or(event));
+        let line = format!("{}\n", escape_controls(&text));
+        let line = line.as_bytes();
         for output in &*self.0 {
             match output {
                 Output::Stderr => io::stderr().write_all(line)?,
@@ -196,7 +205,7 @@ impl Write for Outputs {
                 Output::File(file) => (&*file).write_all(line)?,
             }
         }
-        Ok(line.len())
+        Ok(event.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -207,6 +216,19 @@ impl Write for Outputs {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_name_forges_no_line_and_drives_no_terminal() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("log");
+        let outputs = Outputs::open(&[path.display().to_string()]).unwrap();
+        let log = tracing_subscriber::fmt().with_ansi(false).with_writer(outputs).finish();
+
+        tracing::subscriber::with_default(log, || tracing::warn!(key = %"a\nERROR forged\u{1b}[2J\u{9b}", "failed"));
+
+        let text = std::fs::read_to_string(path).unwrap();
+        assert!(text.ends_with("failed key=a\\nERROR forged\\u001b[2J\\u009b\n"), "{text:?}");
+    }
 
     #[test]
     fn lines_are_etcds() {

@@ -15,6 +15,7 @@ mod processors;
 pub mod shell;
 pub mod skip;
 pub mod supervision;
+pub mod text;
 pub mod usage;
 pub mod version;
 
