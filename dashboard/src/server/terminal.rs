@@ -1,15 +1,14 @@
 //! A terminal: keys from the browser's WebSocket go to an `exec`, and its output comes back as screens.
 
+use std::sync::LazyLock;
+
 use futures::{SinkExt as _, StreamExt as _};
 use http::{Request, header};
 use hyper::{body::Incoming, upgrade::Upgraded};
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::{
-    sync::Semaphore,
-    time::{Duration, MissedTickBehavior, interval},
-};
+use tokio::time::{Duration, MissedTickBehavior, interval};
 use tokio_tungstenite::{
     WebSocketStream,
     tungstenite::{
@@ -18,6 +17,7 @@ use tokio_tungstenite::{
         protocol::{Role, WebSocketConfig},
     },
 };
+use xebec_client::connection_shares::ConnectionShares;
 
 use super::{
     response::{self, Response},
@@ -36,7 +36,8 @@ use crate::{
 type Socket = WebSocketStream<TokioIo<Upgraded>>;
 
 /// Open terminals of all users: an upgraded connection no longer counts among the listener's.
-static TERMINALS: Semaphore = Semaphore::const_new(128);
+static TERMINALS: LazyLock<ConnectionShares> = LazyLock::new(|| ConnectionShares::new(TERMINALS_MAX));
+const TERMINALS_MAX: usize = 128;
 /// Largest message from the browser, such as a paste, in bytes.
 const INPUT_BYTES_MAX: usize = 1024 * 1024;
 const ROWS_MAX: u16 = 200;
@@ -68,7 +69,7 @@ pub fn upgrade(session: Session, pod: &ObjectRef, query: &Parameters, request: R
         Some(key) if is_upgrade => key,
         _ => return response::text(400, "a terminal needs a WebSocket"),
     };
-    let Ok(slot) = TERMINALS.try_acquire() else { return response::text(429, "too many terminals are open") };
+    let slot = TERMINALS.admit_named(&session.tenant);
     let accept = derive_accept_key(key.as_bytes());
 
     let command = match query.get("command") {
@@ -83,9 +84,8 @@ pub fn upgrade(session: Session, pod: &ObjectRef, query: &Parameters, request: R
         if let Ok(upgraded) = hyper::upgrade::on(request).await {
             let config = WebSocketConfig::default().max_message_size(Some(INPUT_BYTES_MAX));
             let browser = Socket::from_raw_socket(TokioIo::new(upgraded), Role::Server, Some(config)).await;
-            session.ended.run_until_cancelled(serve(&session.user.api, &url, browser)).await;
+            session.ended.run_until_cancelled(slot.serve(serve(&session.user.api, &url, browser))).await;
         }
-        drop(slot);
     });
 
     let headers =
