@@ -32,6 +32,7 @@ pub mod selector;
 pub mod status;
 pub mod time;
 pub mod typed;
+pub mod url;
 pub mod version;
 
 pub use device_quota::{Accounting, EXTENDED_CLAIM};

@@ -81,6 +81,13 @@ pub fn need(quota: &Value, resource: &GroupResource) -> Option<Need> {
     Some(if plain && !scoped { Need::Number } else { Need::Objects })
 }
 
+/// Whether objects of this resource may count toward the quota.
+#[must_use]
+pub fn may_limit(quota: &ResourceQuota, resource: &GroupResource) -> bool {
+    let mut names = quota.spec.iter().flat_map(|spec| spec.hard.iter().flat_map(BTreeMap::keys));
+    names.any(|name| Accounting::may_limit(name, resource))
+}
+
 /// Whether the status of a quota is not about its present limits, or was never counted.
 #[must_use]
 pub fn is_outdated(quota: &ResourceQuota) -> bool {

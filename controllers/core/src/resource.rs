@@ -1,6 +1,7 @@
 use std::{any::TypeId, borrow::Cow, fmt};
 
 use k8s_openapi::NamespaceResourceScope;
+use xebec_api::url::escape;
 
 /// One kind of the API, as its URL names it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -51,9 +52,9 @@ impl Resource {
 
         if let (true, Some(namespace)) = (self.namespaced, namespace) {
             path.push_str("/namespaces/");
-            path.push_str(namespace);
+            path.push_str(&escape(namespace));
         }
-        for part in [Some(self.plural.as_ref()), name, subresource].into_iter().flatten() {
+        for part in [Some(self.plural.as_ref()), name.map(escape).as_deref(), subresource].into_iter().flatten() {
             path.push('/');
             path.push_str(part);
         }
@@ -82,5 +83,12 @@ mod tests {
         );
         assert_eq!(deployments.path(None, None, None), "/apis/apps/v1/deployments");
         assert_eq!(Resource::of::<Node>().path(Some("a"), Some("n"), None), "/api/v1/nodes/n");
+    }
+
+    #[test]
+    fn an_odd_name_addresses_its_own_object() {
+        let roles = Resource::of::<k8s_openapi::api::rbac::v1::ClusterRole>();
+        let path = roles.path(None, Some("system:Shop Admins?#1"), None);
+        assert_eq!(path, "/apis/rbac.authorization.k8s.io/v1/clusterroles/system:Shop%20Admins%3F%231");
     }
 }

@@ -48,7 +48,9 @@ pub fn reconcile(
     }
 }
 
-fn ranges(cidr: &ServiceCIDR) -> Vec<IpNet> {
+/// The ranges that it names.
+#[must_use]
+pub fn ranges(cidr: &ServiceCIDR) -> Vec<IpNet> {
     cidr.spec.iter().flat_map(|spec| spec.cidrs.iter().flatten()).filter_map(|range| range.parse().ok()).collect()
 }
 

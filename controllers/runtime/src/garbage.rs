@@ -56,7 +56,7 @@ enum DiscoveryState {
     Done,
 }
 
-type Listener = Box<dyn Fn(&str) + Send + Sync>;
+type Listener = Box<dyn Fn(&Resource, &str) + Send + Sync>;
 type ListListener = Box<dyn Fn() + Send + Sync>;
 
 /// The graph of every object, kept by watches.
@@ -105,7 +105,7 @@ impl GraphBuilder {
             && let Some(uid) = &old.uid
             && new.is_none_or(|new| new.uid != old.uid)
         {
-            self.drop_item(old.namespace.as_deref().unwrap_or_default(), uid);
+            self.drop_item(resource, old.namespace.as_deref().unwrap_or_default(), uid);
         }
     }
 
@@ -227,13 +227,13 @@ impl GraphBuilder {
         cache
     }
 
-    fn drop_item(&self, namespace: &str, uid: &str) {
+    fn drop_item(&self, resource: &Resource, namespace: &str, uid: &str) {
         let wake = self.graph.lock().remove(uid);
         self.deletions.lock().remove(uid);
         self.wake_all(wake);
         if !namespace.is_empty() {
             for listener in self.listeners.lock().iter() {
-                listener(namespace);
+                listener(resource, namespace);
             }
         }
     }
@@ -255,7 +255,7 @@ impl GraphBuilder {
     pub(crate) fn wake_namespaces(&self, context: &Arc<Context>, queue: &WorkQueue) {
         let informers = Arc::downgrade(&context.informers);
         let queue = queue.clone();
-        self.on_gone(move |namespace| {
+        self.on_gone(move |_, namespace| {
             let key = ObjectKey::cluster(namespace);
             let object = informers.upgrade().and_then(|informers| informers.namespaces.get(&key));
             if object.is_some_and(|object| meta::is_deleting(&*object)) {
@@ -264,8 +264,8 @@ impl GraphBuilder {
         });
     }
 
-    /// Calls `listener` with the namespace of every object that is deleted from now on.
-    pub(crate) fn on_gone(&self, listener: impl Fn(&str) + Send + Sync + 'static) {
+    /// Calls `listener` with the resource and the namespace of every object that is deleted from now on.
+    pub(crate) fn on_gone(&self, listener: impl Fn(&Resource, &str) + Send + Sync + 'static) {
         self.listeners.lock().push(Box::new(listener));
     }
 

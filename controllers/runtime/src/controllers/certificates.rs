@@ -57,7 +57,7 @@ pub(crate) static TRUST_BUNDLE: Controller = Controller {
 /// Approves, signs and cleans up CertificateSigningRequests.
 pub(crate) static CERTIFICATES: Controller = Controller {
     name: "certificatesigningrequest-controller",
-    synced: synced!(requests, nodes, endpoints, services),
+    synced: synced!(requests, nodes, endpoints, services, service_cidrs),
     wake: |context, queue| {
         context.informers.requests.feed(queue);
         // A node's serving certificate waits for the node's addresses.
@@ -133,6 +133,9 @@ fn reserved(context: &Context) -> csr::Reserved {
     let mut reserved = context.settings.reserved.clone();
     reserved.nodes = informers.nodes.list();
     reserved.api_server_addresses.extend(informers.api_server_addresses());
+    for cidr in informers.service_cidrs.list() {
+        reserved.ranges.extend(xebec_controllers_core::service_cidr::ranges(&cidr));
+    }
 
     if context.settings.cluster_cidr.is_none() {
         // Another allocator gives nodes their ranges, which the flags may not name.

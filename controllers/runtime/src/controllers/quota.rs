@@ -38,9 +38,11 @@ pub(crate) static RESOURCE_QUOTA: Controller = Controller {
         // Admission only increases usage, so whatever decreases it must enqueue the quota.
         let informers = Arc::downgrade(&context.informers);
         let quotas = queue.clone();
-        context.garbage.on_gone(move |namespace| {
-            if let Some(informers) = informers.upgrade() {
-                wake_namespace(&informers, &quotas, namespace);
+        context.garbage.on_gone(move |resource, namespace| {
+            let Some(informers) = informers.upgrade() else { return };
+            let resource = GroupResource::new(&*resource.group, &*resource.plural);
+            for quota in informers.quotas.namespace(namespace).iter().filter(|it| quota::may_limit(it, &resource)) {
+                quotas.add(ObjectKey::of(&**quota));
             }
         });
 
