@@ -60,6 +60,9 @@ pub fn pod_endpoint(pod: &Value, port: &str) -> Result<Endpoint, Status> {
     if address.is_empty() {
         return Err(Status::bad_request(format!("pod {name:?} does not have an IP yet")));
     }
+    if has_ended(pod) {
+        return Err(Status::bad_request(format!("pod {name:?} has ended, and another pod may have its IP")));
+    }
     if !is_global_unicast(address) {
         return Err(Status::bad_request("address not allowed"));
     }
@@ -129,7 +132,12 @@ fn ready_endpoint(endpoint: &Value, port: u16) -> Option<ServiceEndpoint> {
 /// that the API server can reach.
 pub fn pod_has_address(pod: &Value, address: &str) -> bool {
     let others = meta::list_at(pod, &["status", "podIPs"]).iter().map(|one| meta::str_at(one, &["ip"]));
-    others.chain([meta::str_at(pod, &["status", "podIP"])]).any(|own| own == address)
+    !has_ended(pod) && others.chain([meta::str_at(pod, &["status", "podIP"])]).any(|own| own == address)
+}
+
+/// Its status keeps an address that its node gives to later pods. The node dials it, which no NetworkPolicy stops.
+fn has_ended(pod: &Value) -> bool {
+    matches!(meta::str_at(pod, &["status", "phase"]), "Succeeded" | "Failed")
 }
 
 /// Excludes the master's own loopback services and link-local metadata services, as upstream's `IsProxyableIP` does.
@@ -167,6 +175,16 @@ mod tests {
             assert_eq!((endpoint.to_string().as_str(), endpoint.node.as_deref()), ("[fd00::1]:8080", Some("n1")));
         }
         assert_eq!(pod_endpoint(&pod("10.0.0.1"), "other").expect_err("no such port").code, 400);
+    }
+
+    #[test]
+    fn the_address_of_an_ended_pod_is_not_its_own() {
+        let mut ended = pod("10.0.0.1");
+        assert!(pod_has_address(&ended, "10.0.0.1"));
+
+        ended["status"]["phase"] = "Failed".into();
+        assert!(!pod_has_address(&ended, "10.0.0.1"));
+        assert_eq!(pod_endpoint(&ended, "80").expect_err("it has ended").code, 400);
     }
 
     #[test]

@@ -182,7 +182,7 @@ impl Router {
             waiting(recorder, ticks::until_renewals_are_due()).await;
         }
 
-        // A watch holds its seat until its stream begins.
+        // A watch holds its seat until its initial events are sent.
         let has_backend = is_proxied(info) || app.aggregator.backend(&info.path).is_some();
         let seat = waiting(recorder, app.fairness.admit(info, &user, has_backend)).await?;
         if info.path == bulk::PATH {
@@ -194,7 +194,7 @@ impl Router {
         let backlog = (!request.method().is_safe()).then_some(&*app.objects.store.backlog);
         let handler = pin!(self.route(exchange, user, request));
         let mut reply = app.fairness.execute(&seat, backlog, handler).await?;
-        seat.describe(reply.headers_mut());
+        app.fairness.finish(seat, &mut reply);
         if is_renewal {
             // So that nodes need not poll `/version`.
             reply.headers_mut().insert(MINOR_VERSION_HEADER, app.objects.registry.features().release.minor().into());

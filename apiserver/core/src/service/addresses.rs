@@ -76,6 +76,11 @@ pub fn pick(range: &IpNet, random: u64, free: impl Fn(IpAddr) -> bool) -> Option
     dynamic.chain(0..band).map(address).find(|ip| free(*ip))
 }
 
+/// Whether a Service may have this address of the range: not the network's, nor for IPv4 the broadcast address.
+pub fn is_allocatable(range: &IpNet, ip: IpAddr) -> bool {
+    range.contains(&ip) && ip != range.network() && (ip.is_ipv6() || ip != range.broadcast())
+}
+
 fn number(ip: IpAddr) -> u128 {
     match ip {
         IpAddr::V4(ip) => u128::from(u32::from(ip)),
@@ -280,5 +285,14 @@ mod tests {
             (&open["spec"]["ipFamilyPolicy"], &open["spec"]["ipFamilies"]),
             (&json!("RequireDualStack"), &json!(["IPv4", "IPv6"]))
         );
+    }
+
+    #[test]
+    fn the_ends_of_a_range_are_not_allocatable() {
+        let is_allowed = |range: &str, ip: &str| is_allocatable(&range.parse().unwrap(), ip.parse().unwrap());
+
+        assert!(is_allowed("10.0.0.0/28", "10.0.0.1") && is_allowed("10.0.0.0/28", "10.0.0.14"));
+        assert!(!is_allowed("10.0.0.0/28", "10.0.0.0") && !is_allowed("10.0.0.0/28", "10.0.0.15"));
+        assert!(!is_allowed("fd00::/124", "fd00::") && is_allowed("fd00::/124", "fd00::f"));
     }
 }

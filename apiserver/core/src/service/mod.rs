@@ -9,7 +9,8 @@ mod keeping;
 mod node_ports;
 
 pub use addresses::{
-    Want, allocatable_ranges, assign, family_error, held_addresses, ip_address, pick, settle_families, want,
+    Want, allocatable_ranges, assign, family_error, held_addresses, ip_address, is_allocatable, pick, settle_families,
+    want,
 };
 pub use keeping::keep_allocated;
 pub(crate) use keeping::{is_externally_accessible, prepare_create, prepare_update};

@@ -3,9 +3,9 @@
 use super::max_in_flight::MaxInFlight;
 use crate::backlog::Backlog;
 use crate::flags::Flags;
-use crate::http::{FairThrottle, Throttle};
+use crate::http::{Charge, FairThrottle, Reply, Throttle};
 use arc_swap::ArcSwap;
-use http::{HeaderMap, HeaderValue};
+use http::HeaderValue;
 use parking_lot::Mutex;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ type Shared = Arc<Mutex<Dispatcher<Waiter>>>;
 pub struct Fairness {
     configuration: ArcSwap<Configuration>,
     dispatcher: Shared,
-    throttle: FairThrottle,
+    throttle: Arc<FairThrottle>,
     heartbeat_throttle: Throttle,
     /// Replaces the dispatcher under `--enable-priority-and-fairness=false`.
     max_in_flight: Option<MaxInFlight>,
@@ -71,7 +71,7 @@ impl Fairness {
         Self {
             configuration,
             dispatcher,
-            throttle: FairThrottle::default(),
+            throttle: Arc::default(),
             heartbeat_throttle: Throttle::default(),
             max_in_flight,
         }
@@ -164,21 +164,28 @@ impl Fairness {
             Line::OfUser(line) => self.throttle.run(line, backlog, handler).await,
         }
     }
+
+    /// Adds upstream's headers that say how the request was classified. Releases the seat, unless the body is still to be encoded.
+    pub fn finish(&self, mut permit: Permit, reply: &mut Reply) {
+        let names = ["x-kubernetes-pf-flowschema-uid", "x-kubernetes-pf-prioritylevel-uid"];
+        for (name, uid) in names.into_iter().zip(std::mem::take(&mut permit.uids)) {
+            if let Some(uid) = uid {
+                reply.headers_mut().insert(name, uid);
+            }
+        }
+
+        if let Some(charge) = reply.extensions_mut().remove::<Charge>() {
+            if let Line::OfUser(line) = permit.line {
+                charge.queue_in(&self.throttle, line);
+            }
+            charge.hold_seat(permit);
+        }
+    }
 }
 
 impl Permit {
     fn without_seat(line: Line) -> Self {
         Self { _slot: None, _seat: None, line, uids: [None, None] }
-    }
-
-    /// Adds upstream's headers that say how the request was classified, and releases the seat.
-    pub fn describe(self, headers: &mut HeaderMap) {
-        let names = ["x-kubernetes-pf-flowschema-uid", "x-kubernetes-pf-prioritylevel-uid"];
-        for (name, uid) in names.into_iter().zip(self.uids) {
-            if let Some(uid) = uid {
-                headers.insert(name, uid);
-            }
-        }
     }
 }
 

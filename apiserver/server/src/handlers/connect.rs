@@ -9,8 +9,8 @@ use crate::proxy::{Target, forward, forward_log, rewrite_links, stream_path};
 use crate::request::ResourceRequest;
 use http::header::{ACCEPT, ACCEPT_ENCODING, LOCATION, UPGRADE};
 use http::{HeaderMap, Method, Request, StatusCode};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
+use xebec_api::url::escape;
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::admission::{Operation, Options, connect_options};
 use xebec_apiserver_core::egress::{Endpoint, pod_endpoint, pod_has_address};
@@ -80,12 +80,22 @@ fn proxy_root(info: &RequestInfo) -> String {
 }
 
 async fn admit(app: &App, request: &ResourceRequest) -> Result<(), Status> {
-    if request.info.subresource != "proxy" {
+    if opens_a_stream(&request.info) {
         request.authorize_create(&app.authorizer).await?;
     }
 
     let admission = Admission::new(&app.pipeline.admission, request, Operation::Connect, Options::Connect, None);
     admission.admit(&mut connect_options(&admission.target().kind, &request.info, &request.query)).await
+}
+
+/// A WebSocket upgrade is a GET, which must not make read access enough to run commands. A kubelet demands `create` too, but of
+/// a proxied request it sees only this server's certificate.
+fn opens_a_stream(info: &RequestInfo) -> bool {
+    if info.subresource != "proxy" {
+        return true;
+    }
+    let first = info.parts.iter().skip(3).find(|part| !part.is_empty());
+    info.resource == "nodes" && first.is_some_and(|first| matches!(first.as_str(), "exec" | "attach" | "portForward"))
 }
 
 async fn proxy_target(app: &App, request: &ResourceRequest, query: &str) -> Result<Target, Status> {
@@ -149,16 +159,10 @@ fn split_name(text: &str) -> (&str, &str, &str) {
 
 /// The path behind `proxy`, and the query as it came.
 fn backend_path(request: &ResourceRequest, query: &str) -> String {
-    let rest: Vec<String> = request.info.parts.iter().skip(3).map(|part| escape(part)).collect();
+    let rest: Vec<_> = request.info.parts.iter().skip(3).map(|part| escape(part)).collect();
     let slash = if !rest.is_empty() && request.info.path.ends_with('/') { "/" } else { "" };
     let separator = if query.is_empty() { "" } else { "?" };
     format!("/{}{slash}{separator}{query}", rest.join("/"))
-}
-
-fn escape(text: &str) -> String {
-    const ENCODED: &AsciiSet =
-        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b':').remove(b'@');
-    utf8_percent_encode(text, ENCODED).to_string()
 }
 
 #[cfg(test)]

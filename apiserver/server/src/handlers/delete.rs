@@ -1,15 +1,16 @@
 //! DELETE.
 
 use super::body::Payload;
-use super::read::collect;
+use super::read::{Listed, collect};
 use super::unsafe_delete::delete_unreadable;
 use super::{list_body, respond};
 use crate::authz::Authorizer;
+use crate::cache::Entry;
 use crate::http::{Reply, json_reply, options_status};
 use crate::request::ResourceRequest;
 use crate::storage::{Deleted, Pipeline, delete_object};
 use http::StatusCode;
-use serde_json::{Value, json};
+use std::sync::Arc;
 use xebec_api::{GroupVersionKind, Status, meta};
 use xebec_apiserver_core::registry::deletion;
 use xebec_apiserver_core::request::unsafe_deletion::is_unsafe_deletion;
@@ -19,6 +20,8 @@ use xebec_apiserver_core::request::{DeleteOptions, FieldValidation, ListOptions,
 const DELETION_ROUNDS: usize = 4;
 /// A large collection takes more rounds.
 const DELETIONS_AT_ONCE_MAX: usize = 32;
+/// So do large objects: each deletion holds several decoded copies.
+const ROUND_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// DELETE of one object.
 pub async fn delete(
@@ -80,38 +83,60 @@ pub async fn delete_collection(
     let listed = collect(request, &list).await?;
     request.recorder.warn_all(deletion::warning(&request.served.descriptor, &options).map(str::to_owned));
 
-    let mut items: Vec<Value> = Vec::with_capacity(listed.entries.len());
+    let mut entries = Vec::with_capacity(listed.entries.len());
     let at_once = listed.entries.len().div_ceil(DELETION_ROUNDS).clamp(1, DELETIONS_AT_ONCE_MAX);
-    for round in listed.entries.chunks(at_once) {
-        let deletions =
-            round.iter().map(|entry| delete_listed(pipeline, request, request.served.read(entry), &options));
-        for deleted in futures::future::join_all(deletions).await {
-            items.extend(deleted?);
+    let mut rest = &listed.entries[..];
+    while !rest.is_empty() {
+        let round;
+        (round, rest) = rest.split_at(round_length(rest.iter().map(|entry| entry.size_bytes()), at_once));
+
+        let deletions = round.iter().map(|entry| delete_listed(pipeline, request, entry, &options));
+        for (entry, is_deleted) in round.iter().zip(futures::future::join_all(deletions).await) {
+            if is_deleted? {
+                entries.push(Arc::clone(entry));
+            }
         }
     }
 
-    let gvk = &request.served.descriptor.gvk;
-    let mut list = json!({"apiVersion": gvk.api_version(), "kind": request.served.list_kind,
-        "metadata": {"resourceVersion": listed.revision.to_string()}, "items": items});
-    if request.served.descriptor.custom.is_some() {
-        // Upstream's untyped lists always have it.
-        list["metadata"]["continue"] = "".into();
-    }
-    respond::value(request, StatusCode::OK, &list)
+    // The objects as they were listed, as upstream returns them. They are encoded only as fast as the client reads.
+    list_body::list(request, Listed { entries, revision: listed.revision, rest: String::new(), remaining: None })
 }
 
-/// Returns the object as it was listed, as upstream does; `None` if another client has deleted it since.
+/// How many of the objects with these sizes are deleted together: at least one.
+fn round_length(sizes: impl Iterator<Item = usize>, at_once: usize) -> usize {
+    let mut bytes = 0;
+    let fitting = sizes.take(at_once).take_while(|size| {
+        bytes += size;
+        bytes <= ROUND_BYTES_MAX
+    });
+    fitting.count().max(1)
+}
+
+/// `false` if another client has deleted it since it was listed.
 async fn delete_listed(
     pipeline: &Pipeline,
     request: &ResourceRequest,
-    object: Value,
+    entry: &Entry,
     options: &DeleteOptions,
-) -> Result<Option<Value>, Status> {
+) -> Result<bool, Status> {
+    let object = entry.outline();
     let one =
         pipeline.derived_request(request, &request.served, Verb::Delete, meta::namespace(&object), meta::name(&object));
     match delete_object(pipeline, &one, meta::name(&object), options).await {
-        Ok(_) => Ok(Some(list_body::item(&request.served, object))),
-        Err(status) if status.code == 404 => Ok(None),
+        Ok(_) => Ok(true),
+        Err(status) if status.code == 404 => Ok(false),
         Err(status) => Err(status),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_is_bounded_in_objects_and_in_bytes() {
+        assert_eq!(round_length([100; 50].into_iter(), 32), 32);
+        assert_eq!(round_length([ROUND_BYTES_MAX / 3; 50].into_iter(), 32), 3);
+        assert_eq!(round_length([ROUND_BYTES_MAX + 1, 1].into_iter(), 32), 1);
     }
 }

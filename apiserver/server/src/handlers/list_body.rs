@@ -111,7 +111,7 @@ fn form(request: &ResourceRequest, metadata: Value) -> Form {
 }
 
 /// An object as an item of a list: only custom resources keep `apiVersion` and `kind`, as upstream's.
-pub fn item(served: &ServedResource, mut object: Value) -> Value {
+fn item(served: &ServedResource, mut object: Value) -> Value {
     if served.descriptor.custom.is_none() {
         meta::remove(&mut object, &["apiVersion"]);
         meta::remove(&mut object, &["kind"]);

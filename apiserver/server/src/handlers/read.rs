@@ -197,6 +197,8 @@ async fn select(request: &ResourceRequest, options: &ListOptions) -> Result<List
     }
 
     let snapshot = selectable(request, snapshot).await?;
+    // As upstream. Informers list like this, and when thousands do, their further pages would be read from the store.
+    let limit = if options.resource_version == "0" { 0 } else { limit };
     let page = Page { filter: &filter, limit, start: "", revision };
     Ok(from_snapshot(request, &cache, (&snapshot, candidates.as_deref()), &page))
 }

@@ -5,7 +5,7 @@ use super::{projection, respond};
 use crate::app::App;
 use crate::cache::{Cache, Cursor, Entry, IndexKey, Snapshot};
 use crate::http::websocket::is_websocket;
-use crate::http::{Reply, accepts_gzip, bytes_reply, options_status};
+use crate::http::{Charge, Reply, accepts_gzip, bytes_reply, options_status};
 use crate::request::{Filter, ResourceRequest};
 use crate::watch::{Framing, WatchPlan, body, compressed};
 use bytes::Bytes;
@@ -84,7 +84,9 @@ pub async fn watch(app: &App, request: &ResourceRequest) -> Result<Reply, Status
     };
 
     let mut reply = bytes_reply(StatusCode::OK, content_type, Bytes::new());
-    *reply.body_mut() = body(plan);
+    let charge = Charge::default();
+    reply.extensions_mut().insert(charge.clone());
+    *reply.body_mut() = body(plan, charge);
     Ok(if is_compressed(request, &options) { compressed(reply) } else { reply })
 }
 

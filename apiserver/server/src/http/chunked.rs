@@ -2,7 +2,10 @@
 //!
 //! An unread response holds one chunk and references to cached objects, never a copy of the collection. After
 //! [`STALL_TIMEOUT`] it fails and releases those too, since they keep replaced objects alive.
+//!
+//! Encoding is most of a list's work, so it is [charged](Charge) to the request's seat and to its user's share of the CPUs.
 
+use super::charge::Charge;
 use super::reply::{Body, GZIP_BYTES_MIN, Reply, accepts_gzip, bytes_reply};
 use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
@@ -14,11 +17,14 @@ use http_body_util::{BodyExt as _, StreamBody};
 use std::io::{self, Write as _};
 use std::time::Duration;
 use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// Size at which a chunk is complete, in bytes. A piece of this size is sent as it is, without a copy.
 const CHUNK_BYTES: usize = 64 * 1024;
 /// Time a client may take to accept the next chunk.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time for which a response may wait for its client in all, and keep its seat. It then goes on without one.
+const SEATED_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Joins small pieces into chunks.
 pub fn coalesce(pieces: impl Iterator<Item = Bytes>) -> impl Iterator<Item = Bytes> {
@@ -38,18 +44,12 @@ pub fn coalesce(pieces: impl Iterator<Item = Bytes>) -> impl Iterator<Item = Byt
 /// Yields `chunks` on demand, and ends with an error if they are not taken in time.
 ///
 /// A task owns them, because a body whose client does not read is not polled and could not notice the timeout.
-pub fn paced(mut chunks: impl Iterator<Item = Bytes> + Send + 'static) -> impl Stream<Item = io::Result<Bytes>> + Send {
+pub fn paced(
+    chunks: impl Iterator<Item = Bytes> + Send + 'static,
+    charge: Charge,
+) -> impl Stream<Item = io::Result<Bytes>> + Send {
     let (sender, receiver) = mpsc::channel(1);
-    tokio::spawn(async move {
-        while let Ok(Ok(permit)) = tokio::time::timeout(STALL_TIMEOUT, sender.reserve()).await {
-            let chunk = chunks.next();
-            let is_end = chunk.is_none();
-            permit.send(chunk);
-            if is_end {
-                break;
-            }
-        }
-    });
+    tokio::spawn(encode_on_demand(chunks, charge, sender));
 
     futures::stream::unfold(Some(receiver), async |receiver: Option<mpsc::Receiver<Option<Bytes>>>| {
         let mut receiver = receiver?;
@@ -58,6 +58,34 @@ pub fn paced(mut chunks: impl Iterator<Item = Bytes> + Send + 'static) -> impl S
             None => Some((Err(io::Error::other("the response was aborted before its end")), None)),
         }
     })
+}
+
+/// Sends `None` after the last chunk, and nothing more if the client stalls.
+async fn encode_on_demand(
+    mut chunks: impl Iterator<Item = Bytes>,
+    charge: Charge,
+    sender: mpsc::Sender<Option<Bytes>>,
+) -> Option<()> {
+    let mut seated_wait_left = SEATED_WAIT_MAX;
+    loop {
+        let began = Instant::now();
+        let permit = match timeout(seated_wait_left, sender.reserve()).await {
+            Ok(permit) => permit,
+            Err(_) => {
+                charge.release_seat();
+                timeout_at(began + STALL_TIMEOUT, sender.reserve()).await.ok()?
+            }
+        };
+        let permit = permit.ok()?;
+        seated_wait_left = seated_wait_left.saturating_sub(began.elapsed());
+
+        let chunk = charge.run(|| chunks.next()).await;
+        let is_end = chunk.is_none();
+        permit.send(chunk);
+        if is_end {
+            return Some(());
+        }
+    }
 }
 
 /// A body that an error aborts, so that the client does not take a part for the whole.
@@ -82,12 +110,14 @@ pub fn chunked_reply(
 
     let chunks = first.into_iter().chain(chunks);
     let mut reply = bytes_reply(StatusCode::OK, content_type, Bytes::new());
+    let charge = Charge::default();
+    reply.extensions_mut().insert(charge.clone());
     if accepts_gzip(headers) {
         reply.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
         reply.headers_mut().insert(VARY, HeaderValue::from_static("Accept-Encoding"));
-        *reply.body_mut() = fallible_body(paced(gzip(chunks)));
+        *reply.body_mut() = fallible_body(paced(gzip(chunks), charge));
     } else {
-        *reply.body_mut() = fallible_body(paced(chunks));
+        *reply.body_mut() = fallible_body(paced(chunks, charge));
     }
     reply
 }
@@ -134,6 +164,38 @@ mod tests {
         let mut unpacked = Vec::new();
         flate2::read::GzDecoder::new(packed.as_slice()).read_to_end(&mut unpacked).unwrap();
         assert_eq!(unpacked, chunks.concat());
+    }
+
+    /// A large reply, and a signal of the moment at which its seat is released.
+    fn seated_reply() -> (Reply, tokio::sync::oneshot::Receiver<()>) {
+        let pieces = std::iter::repeat_n(Bytes::from(vec![0; CHUNK_BYTES]), 20);
+        let mut reply = chunked_reply(&HeaderMap::new(), "application/json", pieces);
+
+        let (seat, released) = tokio::sync::oneshot::channel();
+        reply.extensions_mut().remove::<Charge>().unwrap().hold_seat(seat);
+        (reply, released)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_response_keeps_its_seat_until_it_is_encoded() {
+        let (reply, mut released) = seated_reply();
+        let mut body = reply.into_body();
+
+        body.frame().await.unwrap().unwrap();
+        assert!(futures::poll!(&mut released).is_pending());
+
+        body.collect().await.unwrap();
+        assert!(futures::poll!(&mut released).is_ready());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stalled_reader_loses_its_seat_and_still_gets_its_response() {
+        let (reply, released) = seated_reply();
+        let began = Instant::now();
+
+        assert!(released.await.is_err());
+        assert_eq!(began.elapsed().as_secs(), SEATED_WAIT_MAX.as_secs());
+        assert_eq!(reply.into_body().collect().await.unwrap().to_bytes().len(), 20 * CHUNK_BYTES);
     }
 
     #[tokio::test(start_paused = true)]

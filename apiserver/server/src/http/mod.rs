@@ -1,6 +1,7 @@
 //! HTTP: the TLS listener, requests and replies, limits, and the mapping of failures to `Status`.
 
 mod body;
+mod charge;
 mod chunked;
 mod client_certificate;
 mod error;
@@ -13,6 +14,7 @@ mod upgrade;
 pub mod websocket;
 
 pub use body::{BodyBudget, InboundBody, Reservation, read_body};
+pub use charge::Charge;
 pub use chunked::{chunked_reply, coalesce, fallible_body, paced};
 pub use client_certificate::{ClientCertificate, Issuer};
 pub use error::{negotiation_status, options_status, status_reply, status_reply_to};

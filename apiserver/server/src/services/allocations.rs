@@ -14,8 +14,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use xebec_api::{GroupKind, Status, field, meta};
 use xebec_apiserver_core::service::{
-    PortError, Refusal, Want, allocatable_ranges, held_addresses, held_ports, ip_address, is_settled, keep_allocated,
-    pick, settle_families,
+    PortError, Refusal, Want, allocatable_ranges, held_addresses, held_ports, ip_address, is_allocatable, is_settled,
+    keep_allocated, pick, settle_families,
 };
 
 /// A ClusterIP that the write allocates.
@@ -180,7 +180,7 @@ async fn check_range(
     ip: IpAddr,
 ) -> Result<(), Status> {
     let own = &allocator.ranges;
-    let contains = |range: &IpNet| range.contains(&ip);
+    let contains = |range: &IpNet| is_allocatable(range, ip);
     if own.iter().any(contains) || service_cidrs(request).await?.iter().any(contains) {
         return Ok(());
     }

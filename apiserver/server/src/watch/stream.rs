@@ -7,7 +7,7 @@ use super::differences;
 use super::frame::{EventType, Frame, FrameEncoder};
 use super::turns::Turn;
 use crate::cache::{Cursor, Entry, Event};
-use crate::http::{Body, coalesce, fallible_body, paced};
+use crate::http::{Body, Charge, coalesce, fallible_body, paced};
 use crate::objects::Objects;
 use crate::registry::ServedResource;
 use crate::ticks::until_tick;
@@ -84,8 +84,8 @@ struct Watcher {
     ended: bool,
 }
 
-/// The body of the watch.
-pub fn body(mut plan: WatchPlan) -> Body {
+/// The body of the watch. Its initial events are encoded under `charge`.
+pub fn body(mut plan: WatchPlan, charge: Charge) -> Body {
     let initial = std::mem::take(&mut plan.initial);
     let encoder = plan.encoder.clone();
     let initial_end = plan.initial_end;
@@ -95,7 +95,7 @@ pub fn body(mut plan: WatchPlan) -> Body {
         move |entry| encoder.event(EventType::Added, &entry)
     });
     let frames = added.chain(initial_end.into_iter().map(move |revision| encoder.bookmark(revision, true)));
-    let initial = stream::iter(has_initial.then(|| paced(coalesce(frames.flatten())))).flatten();
+    let initial = stream::iter(has_initial.then(|| paced(coalesce(frames.flatten()), charge))).flatten();
 
     let first_bookmark = Instant::now() + (BOOKMARK_INTERVAL - BOOKMARK_TICK) + until_tick(BOOKMARK_TICK);
     let mut bookmarks = tokio::time::interval_at(first_bookmark, BOOKMARK_INTERVAL);

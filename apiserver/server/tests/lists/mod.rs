@@ -127,3 +127,18 @@ async fn a_review_has_no_table_and_openapi_v2_has_a_protobuf_form() {
     let document = body(&api, "application/com.github.proto-openapi.spec.v2@v1.0+protobuf", "/openapi/v2").await;
     assert!(document.windows(5).any(|field| field == b"\x0a\x032.0"), "field 1 is the Swagger version");
 }
+
+#[tokio::test]
+async fn an_informers_list_comes_whole_from_the_cache() {
+    let world = World::new();
+    let api = world.client(&world.server().await, Some("admin"));
+    for name in ["a", "b", "c"] {
+        api.create(MAPS, &map(name)).await;
+    }
+
+    let page = api.get(&format!("{MAPS}?limit=1")).await.1;
+    assert_eq!(contents(&page).len(), 1);
+
+    let whole = api.get(&format!("{MAPS}?limit=1&resourceVersion=0")).await.1;
+    assert_eq!((contents(&whole).len(), &whole["metadata"]["continue"]), (3, &Value::Null));
+}

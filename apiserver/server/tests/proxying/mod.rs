@@ -1,7 +1,7 @@
 //! `pods/proxy`, `services/proxy` and logs over a WebSocket, against a mock kubelet.
 
 use crate::guards::{HERE, admin, node_with_service};
-use crate::world::{Mock, World};
+use crate::world::{Api, Mock, World, eventually};
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use http::{Method, Request, Response, StatusCode};
@@ -9,6 +9,7 @@ use http_body_util::Empty;
 use hyper::body::Incoming;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use serde_json::json;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::{Message, protocol::Role};
 use xebec_pki::{ClientTls, TlsConnector};
@@ -80,4 +81,27 @@ async fn a_kubelets_plain_log_is_sent_over_a_websocket() {
     }
     assert_eq!(log, b"alive\n");
     assert!(!kubelet.take()[0].headers.contains_key("upgrade"));
+}
+
+#[tokio::test]
+async fn read_access_to_a_nodes_proxy_runs_no_command() {
+    const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
+    let world = World::new();
+    let api = admin(&world).await;
+    let kubelet = Mock::start(&world, "system:node:n1", |_| Some(Response::new("ok".into()))).await;
+    node_with_service(&api, kubelet.port).await;
+
+    let rule = json!({"apiGroups": [""], "resources": ["nodes/proxy"], "verbs": ["get"]});
+    api.create(&format!("{RBAC}/clusterroles"), &json!({"metadata": {"name": "reader"}, "rules": [rule]})).await;
+    let binding = json!({"metadata": {"name": "reader"}, "roleRef": {"kind": "ClusterRole", "name": "reader"},
+        "subjects": [{"kind": "User", "name": "alice"}]});
+    api.create(&format!("{RBAC}/clusterrolebindings"), &binding).await;
+
+    let alice = api.as_user("alice", &[]);
+    let code = async |api: &Api, path: &str| api.get(&format!("/api/v1/nodes/n1/proxy/{path}")).await.0;
+    eventually("alice may read", async || code(&alice, "healthz").await == StatusCode::OK).await;
+    for path in ["exec/default/p/c", "/attach/default/p/c", "portForward/default/p"] {
+        assert_eq!(code(&alice, path).await, StatusCode::FORBIDDEN, "{path}");
+        assert_eq!(code(&api, path).await, StatusCode::OK, "{path}");
+    }
 }
