@@ -103,6 +103,8 @@ pub struct Connection {
     user_agent: HeaderValue,
     head_timeout: Duration,
     ping_timeout: Duration,
+    /// The HTTP/2 window of each response, if it is not the default.
+    window_bytes: Option<u32>,
     rate_limit: RateLimit,
 }
 
@@ -125,8 +127,9 @@ impl Connection {
         let user_agent = HeaderValue::from_str(&user_agent(&options.component))
             .map_err(|_| ConnectError::Header("the component's name"))?;
         Ok(Self {
-            http: http_client(dial.clone(), PING_TIMEOUT),
+            http: http_client(dial.clone(), PING_TIMEOUT, None),
             ping_timeout: PING_TIMEOUT,
+            window_bytes: None,
             rate_limit: RateLimit::default(),
             config,
             dial,
@@ -137,7 +140,7 @@ impl Connection {
 
     /// The same settings with separate connections, to avoid head-of-line blocking.
     pub fn separate(&self) -> Self {
-        Self { http: http_client(self.dial.clone(), self.ping_timeout), ..self.clone() }
+        Self { http: http_client(self.dial.clone(), self.ping_timeout, self.window_bytes), ..self.clone() }
     }
 
     /// As [`Self::separate`], but a server may be silent for `timeout`, if that is longer than the default of 2 s. If many
@@ -147,6 +150,11 @@ impl Connection {
         // A request must have time left for the next server.
         let dial = self.dial.with_handshake_timeout(ping_timeout.min(self.head_timeout / 2));
         Self { dial, ping_timeout, ..self.clone() }.separate()
+    }
+
+    /// As [`Self::separate`], but a server can send only so many bytes of a response ahead of its reader.
+    pub(crate) fn with_window(&self, bytes: u32) -> Self {
+        Self { window_bytes: Some(bytes), ..self.clone() }.separate()
     }
 
     /// For a command that ends at its first failed request. Its timeouts cannot grow with later attempts, so they start long.
@@ -173,7 +181,7 @@ impl Connection {
 
         let mut config = self.config.clone();
         config.auth_info = AuthInfo::default();
-        Self { http: http_client(dial.clone(), self.ping_timeout), config, dial, ..self.clone() }
+        Self { http: http_client(dial.clone(), self.ping_timeout, self.window_bytes), config, dial, ..self.clone() }
     }
 
     /// As [`Self::fenced`], authenticating with a ServiceAccount's `token`. Call it on [`Self::anonymous`].
@@ -302,7 +310,7 @@ fn user_agent(component: &str) -> String {
     format!("{upstream}/{} {own}", env!("CARGO_PKG_VERSION"))
 }
 
-fn http_client(dial: Dial, ping_timeout: Duration) -> Arc<Pool> {
+fn http_client(dial: Dial, ping_timeout: Duration, window_bytes: Option<u32>) -> Arc<Pool> {
     let mut builder = Builder::new(TokioExecutor::new());
     builder
         .timer(TokioTimer::new())
@@ -310,6 +318,7 @@ fn http_client(dial: Dial, ping_timeout: Duration) -> Arc<Pool> {
         .pool_idle_timeout(IDLE_TIMEOUT)
         .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
         .http2_keep_alive_interval(ping_timeout.mul_f64(PING_AFTER_TIMEOUTS))
+        .http2_initial_stream_window_size(window_bytes)
         .http2_keep_alive_timeout(ping_timeout);
 
     let tls = dial.tls();

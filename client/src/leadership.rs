@@ -8,6 +8,7 @@
 //! - The fence is invalidated before the cancellation, so that work that is slow to stop cannot write. At a shutdown it
 //!   stays valid until the work has ended, since this process still leads.
 //! - Lines read after a long pause of this process do not count as heartbeats: they may have been buffered.
+//! - The stream's HTTP/2 window holds only a few heartbeats. So the server sees when this process hangs, and stops renewing.
 //! - The fallback to a Lease is only for a server that lacks the endpoint. After any other rejection it would elect a
 //!   second, unfenced leader.
 
@@ -32,6 +33,12 @@ pub const SILENCE_MAX: Duration = Duration::from_secs(15);
 const CAMPAIGN_PAUSE: Duration = Duration::from_millis(200);
 /// How long cancelled work may take to end by itself before it is dropped. Its writes are rejected from the start.
 const WORK_END_MAX: Duration = Duration::from_millis(1_000);
+
+/// The bytes of heartbeats that the server sends in a second.
+const HEARTBEAT_BYTES_PER_SECOND: f64 = 36.0;
+/// For how long the scheduler or the controllers may hang before their lease is no longer renewed; it may be half of that. They
+/// can be busy for seconds. A successor leads before upstream's lease of 15 s would have ended.
+const HANG_MAX_DEFAULT: Duration = Duration::from_secs(9);
 
 /// The election, and this candidate's identity.
 #[derive(Clone)]
@@ -90,7 +97,16 @@ pub(crate) enum CampaignEnd {
 /// `work` gets the fence of this one leadership, for [`Connection::fenced`], and a token that is cancelled when the
 /// leadership is lost (or `stop` is cancelled); when it has not ended within a second of that, it is dropped. If it ends
 /// by itself the leadership is given up and campaigned for again.
-pub async fn run_while_leading<W, Fut>(campaign: Campaign, stop: CancellationToken, mut work: W)
+pub async fn run_while_leading<W, Fut>(campaign: Campaign, stop: CancellationToken, work: W)
+where
+    W: FnMut(Fence, CancellationToken) -> Fut,
+    Fut: Future<Output = ()>,
+{
+    run_while_responsive(campaign, HANG_MAX_DEFAULT, stop, work).await;
+}
+
+/// As [`run_while_leading`]. The lease is no longer renewed once this process has hung for between half of `hang_max` and all of it.
+pub async fn run_while_responsive<W, Fut>(campaign: Campaign, hang_max: Duration, stop: CancellationToken, mut work: W)
 where
     W: FnMut(Fence, CancellationToken) -> Fut,
     Fut: Future<Output = ()>,
@@ -98,7 +114,7 @@ where
     while !stop.is_cancelled() {
         let ended = tokio::select! {
             biased;
-            ended = term(&campaign, &stop, &mut work) => ended,
+            ended = term(&campaign, hang_max, &stop, &mut work) => ended,
             // The term ends by itself after `stop`, once its work has; this bounds it.
             () = after_stop(&stop) => return,
         };
@@ -120,12 +136,12 @@ async fn after_stop(stop: &CancellationToken) {
 }
 
 /// One campaign, and one term if it is won.
-async fn term<W, Fut>(campaign: &Campaign, stop: &CancellationToken, work: &mut W) -> CampaignEnd
+async fn term<W, Fut>(campaign: &Campaign, hang_max: Duration, stop: &CancellationToken, work: &mut W) -> CampaignEnd
 where
     W: FnMut(Fence, CancellationToken) -> Fut,
     Fut: Future<Output = ()>,
 {
-    match elected_by_stream(campaign, stop, work).await {
+    match elected_by_stream(campaign, hang_max, stop, work).await {
         CampaignEnd::Unsupported => {
             tracing::info!(
                 leadership = campaign.name,
@@ -137,14 +153,19 @@ where
     }
 }
 
-async fn elected_by_stream<W, Fut>(campaign: &Campaign, stop: &CancellationToken, work: &mut W) -> CampaignEnd
+async fn elected_by_stream<W, Fut>(
+    campaign: &Campaign,
+    hang_max: Duration,
+    stop: &CancellationToken,
+    work: &mut W,
+) -> CampaignEnd
 where
     W: FnMut(Fence, CancellationToken) -> Fut,
     Fut: Future<Output = ()>,
 {
     let opened = tokio::select! {
         () = stop.cancelled() => return CampaignEnd::Finished,
-        opened = open(campaign) => opened,
+        opened = open(campaign, hang_max) => opened,
     };
     let mut lines = match opened {
         Ok(lines) => lines,
@@ -235,8 +256,9 @@ impl Drop for Term {
 /// The lines, and when the last one was read.
 type Lines = (futures::stream::BoxStream<'static, std::io::Result<String>>, Instant);
 
-async fn open(campaign: &Campaign) -> Result<Lines, CampaignEnd> {
-    let client = campaign.connection.with_ping_timeout(CONTROL_LOOP_PING_TIMEOUT).client()?;
+async fn open(campaign: &Campaign, hang_max: Duration) -> Result<Lines, CampaignEnd> {
+    let window_bytes = (hang_max.as_secs_f64() * HEARTBEAT_BYTES_PER_SECOND) as u32;
+    let client = campaign.connection.with_ping_timeout(CONTROL_LOOP_PING_TIMEOUT).with_window(window_bytes).client()?;
     let path = format!("/xebec.io/v1/leaderships/{}?identity={}", campaign.name, encode(&campaign.identity));
     let request = Request::builder()
         .method(Method::POST)

@@ -52,7 +52,7 @@ pub use health::Health;
 pub use jitter::jitter;
 pub use key::ObjectKey;
 pub use kubeconfig::read_kubeconfig;
-pub use leadership::{Campaign, run_while_leading};
+pub use leadership::{Campaign, run_while_leading, run_while_responsive};
 pub use list_watch::watch_timeout_seconds;
 pub use node_pods::{patch_pod_status, watch_node_pods};
 pub use queue::{Outcome, Queue};

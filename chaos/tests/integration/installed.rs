@@ -44,8 +44,8 @@ fn installed_masters_serve_when_disks_and_links_become_slow() -> Result<()> {
 }
 
 #[test]
-fn the_virtual_ip_leaves_a_master_that_loses_large_packets() -> Result<()> {
-    passes(&["--matrix", "--faults=mtu", "--victim=follower"])
+fn the_virtual_ip_leaves_a_master_that_loses_large_packets_or_hangs() -> Result<()> {
+    passes(&["--matrix", "--faults=mtu,hung-supervisor", "--victim=follower"])
 }
 
 /// Requires that `xebec chaos --installed` passes with these arguments.

@@ -19,7 +19,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 use tokio_util::sync::CancellationToken;
-use xebec_client::{Campaign, run_while_leading};
+use xebec_client::{Campaign, run_while_responsive};
 use xebec_installer_core::{
     neighbor::Holder,
     settings::VIRTUAL_IP,
@@ -39,6 +39,8 @@ use crate::{
 /// The name of the leadership, and of its Lease in `kube-system`.
 const LEADERSHIP: &str = "xebec-virtual-ip";
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
+/// The kernel drops the address of a supervisor that hangs for this long.
+const HANG_MAX: Duration = Duration::from_secs(2);
 /// How long a probed holder waits for its API server. A successor has waited for the tolerated silence already.
 const READY_MAX: Duration = Duration::from_secs(2);
 /// A master that answers for longer than this is not the previous leader, which has given way by then if it runs.
@@ -80,7 +82,8 @@ pub(super) async fn run(state: &State, stop: &CancellationToken) -> Result<()> {
                 stop.run_until_cancelled(sleep(RENEWAL_INTERVAL)).await;
             }
         };
-        let campaign = run_while_leading(campaign.clone(), resign.clone(), |_, lost| virtual_ip.lead(lost));
+        let campaign =
+            run_while_responsive(campaign.clone(), HANG_MAX, resign.clone(), |_, lost| virtual_ip.lead(lost));
         tokio::join!(watch, hold, campaign);
     }
     Ok(())

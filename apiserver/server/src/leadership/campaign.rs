@@ -2,7 +2,7 @@
 //!
 //! The lease is long, so that a leader outlasts a slow or absent store; fencing makes that safe. Failover is fast all the same,
 //! because a waiting candidate [revokes](super::failure_detector) the lease of a leader that has failed. A candidate whose API
-//! server cannot serve stops renewing, and so gives way, but only if another one is able to take over.
+//! server cannot serve, or whose process hangs, stops renewing, and so gives way, but only if another one is able to take over.
 
 use super::abandoned::retry_revocation;
 use super::failure_detector::revoke_when_failed;
@@ -151,7 +151,9 @@ impl Candidate<'_> {
             }
 
             let is_due = self.leads.load(Ordering::Relaxed) || age >= RENEW_AFTER;
-            if is_due && self.candidacy.store_health.is_reachable() {
+            // Lines wait here only once the client's HTTP/2 window is full, whose size says for how long it may hang.
+            let is_read = lines.capacity() == lines.max_capacity();
+            if is_due && is_read && self.candidacy.store_health.is_reachable() {
                 let store = Arc::clone(self.store);
                 let id = self.lease.id;
                 renewals.start(async move { store.lease_renew(id, LEASE).await });

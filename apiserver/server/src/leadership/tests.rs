@@ -80,6 +80,20 @@ async fn a_leader_whose_server_cannot_serve_leads_until_another_candidate_can() 
     stop.cancel();
 }
 
+#[tokio::test]
+async fn a_leader_that_stops_reading_its_heartbeats_is_replaced_before_its_connection_ends() {
+    let (_running, store) = RunningStore::start().await;
+    let stop = CancellationToken::new();
+    let ours = candidacy(SERVER, &stop);
+    let mut hung = enter(&store, &ours, &stop);
+    let fence = until_leading(&mut hung).await;
+
+    let mut second = enter(&store, &ours, &stop);
+    assert!(until_leading(&mut second).await.create_revision > fence.create_revision);
+    assert!(hung.capacity() > 0, "a full queue would have ended the campaign too");
+    stop.cancel();
+}
+
 /// The leader keeps renewing its lease, so only the failure detector can have ended its leadership.
 #[tokio::test]
 async fn the_next_candidate_leads_as_soon_as_the_leaders_server_is_dead_and_the_leader_is_told() {
