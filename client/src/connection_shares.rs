@@ -75,9 +75,19 @@ impl ConnectionShares {
 }
 
 impl Slot {
-    /// Runs `connection` to its end. Returns `None` if the slot is displaced first, which drops `connection`.
+    /// Runs `connection` to its end. Returns `None` if the slot is displaced or closed first, which drops `connection`.
     pub async fn serve<T>(&self, connection: impl Future<Output = T>) -> Option<T> {
         self.displaced.run_until_cancelled(connection).await
+    }
+
+    /// Ends the connection that it serves.
+    pub fn close(&self) {
+        self.displaced.cancel();
+    }
+
+    /// Whether it had to make room for another connection.
+    pub fn is_displaced(&self) -> bool {
+        !self.shares.0.lock().owners.contains_key(&self.id)
     }
 
     /// Counts the connection for the authenticated client `name` from now on.

@@ -43,6 +43,9 @@ pub async fn serve(
     if request.headers().get(CONTENT_TYPE).is_none_or(|given| given != wire::CONTENT_TYPE) {
         return Err(Status::unsupported_media_type(&[wire::CONTENT_TYPE]));
     }
+    if request.uri().query().is_some_and(|query| !query.is_empty()) {
+        return Err(Status::bad_request("a bulk request takes no parameters: give dryRun or timeout to each write"));
+    }
 
     let (mut head, body) = request.into_parts();
     let OriginalHeaders(headers) = head.extensions.remove().expect("the router adds them for this path");

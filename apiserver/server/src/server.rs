@@ -138,7 +138,8 @@ async fn serve_on(flags: Flags, listener: TcpListener, signal: CancellationToken
 
     let handled = Arc::clone(&router);
     let handle = move |peer, request| Arc::clone(&handled).handle(peer, request);
-    serve(listener, tls, handle, &app.store_health, stop, Duration::from_secs(flags.shutdown_grace_seconds)).await;
+    let grace = Duration::from_secs(flags.shutdown_grace_seconds);
+    serve(listener, tls, handle, &app.store_health, &app.authenticator.revocations.connections, stop, grace).await;
 
     if tokio::time::timeout(BACKGROUND_GRACE, endpoint_reconciler).await.is_err() {
         tracing::debug!("the master's lease was not revoked in time");

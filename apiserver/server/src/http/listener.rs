@@ -1,5 +1,6 @@
 //! The listener: TLS, HTTP/1.1 and HTTP/2 on one port, graceful shutdown.
 
+use super::CertifiedConnections;
 use super::reply::Reply;
 use super::{ClientCertificate, InboundBody, Throttle, Upgrade};
 use crate::store_health::StoreHealth;
@@ -62,6 +63,7 @@ pub async fn serve<H, F>(
     tls: Arc<rustls::ServerConfig>,
     handle: H,
     store_health: &StoreHealth,
+    certified: &Arc<CertifiedConnections>,
     stop: CancellationToken,
     grace: Duration,
 ) where
@@ -96,8 +98,10 @@ pub async fn serve<H, F>(
         let acceptor = acceptor.clone();
         let handle = handle.clone();
         let watcher = graceful.watcher();
+        let certified = Arc::clone(certified);
         tokio::spawn(async move {
-            if slot.serve(connection(acceptor, stream, address, &slot, handle, watcher)).await.is_none() {
+            let served = slot.serve(connection(acceptor, stream, address, &slot, &certified, handle, watcher)).await;
+            if served.is_none() && slot.is_displaced() {
                 tracing::warn!(%address, "too many connections; closed the oldest of the client that holds the most");
             }
         });
@@ -115,6 +119,7 @@ async fn connection<H, F>(
     stream: TcpStream,
     address: SocketAddr,
     slot: &Arc<Slot>,
+    certified: &CertifiedConnections,
     handle: H,
     watcher: Watcher,
 ) where
@@ -135,10 +140,11 @@ async fn connection<H, F>(
     };
 
     let certificate = stream.get_ref().1.peer_certificates().and_then(ClientCertificate::new);
-    if let Some(certificate) = &certificate {
-        slot.assign_to(&certificate.identity.common_name);
-    }
     let peer = Arc::new(Peer { address, certificate });
+    if let Some(certificate) = &peer.certificate {
+        slot.assign_to(&certificate.identity.common_name);
+        certified.add(slot, &peer);
+    }
 
     let first_request = CancellationToken::new();
     let has_request = first_request.clone();

@@ -1,6 +1,7 @@
 //! HTTP: the TLS listener, requests and replies, limits, and the mapping of failures to `Status`.
 
 mod body;
+mod certified_connections;
 mod charge;
 mod chunked;
 mod client_certificate;
@@ -14,6 +15,7 @@ mod upgrade;
 pub mod websocket;
 
 pub use body::{BodyBudget, InboundBody, Reservation, read_body};
+pub use certified_connections::CertifiedConnections;
 pub use charge::Charge;
 pub use chunked::{chunked_reply, coalesce, fallible_body, paced};
 pub use client_certificate::{ClientCertificate, Issuer};

@@ -37,9 +37,10 @@ impl Upgrade {
             match slot.serve(async { protocol(TokioIo::new(connection.await?)).await }).await {
                 Some(Ok(())) => {}
                 Some(Err(error)) => tracing::debug!(%error, "upgraded connection failed"),
-                None => {
+                None if slot.is_displaced() => {
                     tracing::warn!("too many connections; closed an upgraded one of the client that holds the most")
                 }
+                None => {}
             }
         });
     }

@@ -138,3 +138,15 @@ async fn a_client_whose_bulk_request_is_rejected_sends_its_writes_alone() {
     assert_eq!(attempts.len(), 1);
     assert_eq!(attempts[0]["responseStatus"]["code"], 403);
 }
+
+#[tokio::test]
+async fn a_dry_run_of_the_whole_request_is_refused_and_stores_nothing() {
+    let world = World::new();
+    let api = world.client(&world.server().await, Some("admin"));
+
+    let path = format!("{}?dryRun=All", wire::PATH);
+    let response = api.send(Method::POST, &path, wire::CONTENT_TYPE, frames(&[("POST", MAPS, map("a"))])).await;
+
+    assert_eq!(response.status(), StatusCode::BAD_REQUEST);
+    assert_eq!(api.get(&format!("{MAPS}/a")).await.0, StatusCode::NOT_FOUND);
+}

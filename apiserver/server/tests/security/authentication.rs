@@ -198,10 +198,20 @@ async fn a_revoked_certificate_is_rejected_by_a_running_server_and_at_once_by_a_
     let alice = world.client(&running, Some("alice"));
     assert!(whoami(&alice).await.is_ok());
 
+    let role = json!({"kind": "ClusterRole", "name": "cluster-admin"});
+    let binding = json!({"metadata": {"name": "a"}, "roleRef": role, "subjects": [{"kind": "User", "name": "alice"}]});
+    let admin = world.client(&running, Some("admin"));
+    admin.create("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", &binding).await;
+    eventually("alice has her role", async || alice.get("/api/v1/secrets").await.0.is_success()).await;
+    let watch = alice.send(http::Method::GET, "/api/v1/secrets?watch=1", "", bytes::Bytes::new()).await;
+
     let revoked = json!({"users": {"alice": {"revokedUnixSeconds": i64::MAX, "laterKeys": []}}});
     world.store("/registry/revokedclients", revoked.to_string().into()).await;
 
     assert_eq!(whoami(&world.client(&world.server().await, Some("alice"))).await, Err(401));
-    eventually("the running server rejects it", async || whoami(&alice).await == Err(401)).await;
+
+    let ended = tokio::time::timeout(crate::world::PATIENCE, http_body_util::BodyExt::collect(watch.into_body())).await;
+    assert!(ended.expect("her watch ends").is_err());
+    assert_eq!(whoami(&world.client(&running, Some("alice"))).await, Err(401));
     assert!(whoami(&world.client(&running, Some("admin"))).await.is_ok());
 }
