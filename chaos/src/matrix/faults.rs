@@ -23,6 +23,7 @@ use crate::{
 
 const PACKET_BYTES_MAX: usize = 1_400;
 const PEER_PORT: u16 = 2380;
+const API_PORT: u16 = 6443;
 const ROUND_TRIP: Duration = Duration::from_millis(300);
 const NARROW_LINK: &str = "root tbf rate 256kbit burst 4kb latency 200ms";
 const FLAP: Duration = Duration::from_secs(2);
@@ -67,6 +68,8 @@ pub(crate) enum Fault {
     FailingSyncs,
     /// The host has 2 % of a core
     Cpu,
+    /// With --installed: the API port drops packets
+    ApiPort,
     /// With --installed: the supervisor is stopped
     HungSupervisor,
     /// With --installed: the store is stopped
@@ -91,7 +94,10 @@ pub(crate) struct Victim<'host> {
 
 impl Fault {
     pub(super) fn needs_master(self) -> bool {
-        matches!(self, Self::HungSupervisor | Self::HungStore | Self::HungApiserver | Self::HungControlLoops)
+        matches!(
+            self,
+            Self::ApiPort | Self::HungSupervisor | Self::HungStore | Self::HungApiserver | Self::HungControlLoops
+        )
     }
 
     /// Injects the fault, and heals it once `is_over`.
@@ -116,6 +122,7 @@ impl Fault {
                 injected.break_disk(|disk| disk.set(Conditions { sync_fails: true, ..Conditions::default() }))
             }
             Self::Cpu => injected.throttle(),
+            Self::ApiPort => injected.drop_packets(&[Direction::Inbound], &format!("tcp dport {API_PORT}")),
             Self::HungSupervisor => injected.hang(victim.process.pid()),
             Self::HungStore => injected.hang(victim.process.child("store")),
             Self::HungApiserver => injected.hang(victim.process.child("apiserver")),

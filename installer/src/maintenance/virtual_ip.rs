@@ -4,7 +4,8 @@
 //! quorum, it keeps the address until another host probes or claims it. A holder whose API server hangs or is cut off does not
 //! learn of its successor, and is probed too: it gives way if that server is not ready while the probes go on.
 //!
-//! A full store elects nobody, and its way out is through the API. So there any master takes an address that nobody announces.
+//! A full store elects nobody, and its way out is through the API. So there any master takes an address that nobody announces,
+//! or at which the API does not respond.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -12,6 +13,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
+use futures::future::join_all;
 use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, CacheInfo};
 use rtnetlink::{AddressMessageBuilder, Handle};
 use tokio::{
@@ -178,19 +180,37 @@ impl VirtualIp<'_> {
     async fn wait_until_vacant_and_full(&self, neighbors: &Neighbors) -> Result<()> {
         loop {
             sleep(rand::random_range(VACANCY_MIN..VACANCY_MIN * 2)).await;
-            if neighbors.take_messages()?.claim.is_some() {
+            let is_announced = neighbors.take_messages()?.claim.is_some();
+
+            let is_full = |status: MemberStatus| status.alarms.iter().any(|alarm| alarm.contains("alarm:NOSPACE"));
+            if !self.store_with_quorum().await.is_some_and(is_full) || self.state.machine.check_ready().await.is_err() {
                 continue;
             }
 
-            let is_full = |status: MemberStatus| status.alarms.iter().any(|alarm| alarm.contains("alarm:NOSPACE"));
-            if self.store_with_quorum().await.is_some_and(is_full)
-                && self.state.machine.check_ready().await.is_ok()
-                && neighbors.take_messages()?.claim.is_none()
-                && neighbors.probe().await?.is_none()
-            {
+            let is_vacant = if is_announced {
+                self.is_holder_unreachable().await
+                    && within(HANDOVER_MAX, self.wait_until_unused(neighbors)).await.is_ok()
+            } else {
+                neighbors.take_messages()?.claim.is_none() && neighbors.probe().await?.is_none()
+            };
+            if is_vacant {
                 return Ok(());
             }
         }
+    }
+
+    /// Whether the API does not respond at the virtual IP, but at another master. That shows this master's own network to work.
+    async fn is_holder_unreachable(&self) -> bool {
+        let machine = &self.state.machine;
+        let responds = async |address| within(READY_MAX, machine.get(address, "/readyz")).await.is_ok();
+        if responds(self.address).await {
+            return false;
+        }
+
+        let masters: Vec<_> = self.state.cluster.borrow().members.iter().map(|member| member.address).collect();
+        let others = masters.into_iter().filter(|address| *address != machine.installation.address);
+        let (at_virtual_ip, at_others) = tokio::join!(responds(self.address), join_all(others.map(responds)));
+        !at_virtual_ip && at_others.contains(&true)
     }
 
     async fn store_with_quorum(&self) -> Option<MemberStatus> {

@@ -32,11 +32,11 @@ const REVOKE_PAUSE: Duration = Duration::from_millis(20);
 /// costs that leader its leadership and nothing else.
 pub(super) async fn revoke_when_failed(store: Arc<Store>, holder: Holder, candidacy: Candidacy) {
     let own = candidacy.server;
-    let host = holder.server.ip();
+    let is_remote = holder.server.ip() != own.ip();
     let reason = tokio::select! {
         () = wait_for_exit(holder.server), if holder.server != own => "its API server has exited",
         () = wait_for_silence(&store.timeouts, || store.lease_age(holder.lease)) => "its lease is not renewed",
-        () = candidacy.packet_loss.wait(&store, host, own.ip()), if host != own.ip() => "its host loses packets",
+        () = candidacy.packet_loss.wait(&store, holder.server, own.ip()), if is_remote => "its host loses packets",
     };
     tracing::info!(server = %holder.server, lease = format!("{:x}", holder.lease), reason, "the leader has failed; revoking its lease");
 

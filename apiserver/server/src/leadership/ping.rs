@@ -17,9 +17,9 @@ const ICMP_HEADER_BYTES: usize = 8;
 /// The payload ends in a random number, by which its reply is known. The kernel may replace the header's identifier.
 const TOKEN_BYTES: usize = 8;
 /// The time between two requests of one call.
-const INTERVAL: Duration = Duration::from_millis(25);
+pub(super) const INTERVAL: Duration = Duration::from_millis(25);
 /// A reply counts until this long after the last request.
-const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
+pub(super) const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Size {
