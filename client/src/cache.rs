@@ -24,6 +24,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::key::ObjectKey;
+use crate::last_failure::LastFailure;
 use crate::queue::Queue;
 use crate::reflect::CatchUps;
 
@@ -64,6 +65,7 @@ struct Inner<K> {
     synced: watch::Sender<bool>,
     /// `None` without a watch.
     catch_ups: Option<CatchUps>,
+    failure: LastFailure,
     reads: AtomicU64,
 }
 
@@ -128,6 +130,7 @@ impl<K: Cached> Cache<K> {
             list_handlers: Mutex::default(),
             synced: watch::Sender::new(false),
             catch_ups,
+            failure: LastFailure::default(),
             reads: AtomicU64::new(0),
         }))
     }
@@ -249,6 +252,11 @@ impl<K: Cached> Cache<K> {
     /// Whether the first list is complete.
     pub fn is_synced(&self) -> bool {
         *self.0.synced.borrow()
+    }
+
+    /// Why the cache has no watch now, and so falls behind.
+    pub fn last_failure(&self) -> LastFailure {
+        self.0.failure.clone()
     }
 
     /// Waits until the first list is complete. Never returns if the cache is stopped before that.

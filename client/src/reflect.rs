@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::last_failure::LastFailure;
 use crate::list_watch::{Error, EventType, Format, ListWatch, Raw};
 
 /// First pause after a list or watch that failed or made no progress.
@@ -73,11 +74,19 @@ struct Reflector {
     sink: Sink,
     /// What the next watch resumes from; empty if a list has to come first.
     resource_version: String,
+    failure: LastFailure,
 }
 
 /// Runs a reflector until `stop`.
-pub(crate) fn start(kind: String, source: ListWatch, sink: Sink, catch_ups: CatchUps, stop: CancellationToken) {
-    let reflector = Reflector { source, sink, resource_version: String::new() };
+pub(crate) fn start(
+    kind: String,
+    source: ListWatch,
+    sink: Sink,
+    catch_ups: CatchUps,
+    failure: LastFailure,
+    stop: CancellationToken,
+) {
+    let reflector = Reflector { source, sink, resource_version: String::new(), failure };
     tokio::spawn(async move {
         tokio::select! {
             biased;
@@ -101,6 +110,8 @@ impl Reflector {
             } else {
                 catch_ups.unless_requested(request, self.watch()).await.unwrap_or(Ok(()))
             };
+
+            self.failure.record(&result);
 
             let has_advanced = !self.resource_version.is_empty() && self.resource_version != before;
             if has_advanced || result.is_ok() {
@@ -190,6 +201,7 @@ impl Reflector {
     /// Cancel safe: an event and its version are recorded together.
     async fn watch(&mut self) -> Result<(), Error> {
         let mut watch = self.source.watch(&self.resource_version).await?;
+        self.failure.clear();
         while let Some((event_type, object)) = watch.next().await? {
             self.apply(event_type, object).await?;
         }

@@ -115,7 +115,7 @@ impl<K: Cached> CacheBuilder<K> {
             Format::Metadata => self.source.url.url_path.clone(),
             Format::Json | Format::Protobuf => K::kind(&()).into_owned(),
         };
-        reflect::start(kind, self.source, sink(cache.clone(), self.decoder), catch_ups, stop);
+        reflect::start(kind, self.source, sink(cache.clone(), self.decoder), catch_ups, cache.last_failure(), stop);
         cache
     }
 }

@@ -71,6 +71,33 @@ async fn names_after_catching_up(cache: &Cache<Namespace>) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_cache_says_why_it_has_no_watch_until_it_has_one_again() {
+    let is_forbidden = Arc::new(Mutex::new(true));
+    let shared = Arc::clone(&is_forbidden);
+    let service = tower::service_fn(move |request: Request<Body>| {
+        let query = request.uri().query().unwrap();
+        let is_watch = query.contains("watch=true");
+        let (code, text) = match is_watch && *shared.lock() {
+            true => (403, json!({"status": "Failure", "code": 403, "message": "forbidden"}).to_string()),
+            false => (200, Server { revision: 10, ..Server::default() }.body(query)),
+        };
+        let body = stream::iter([Ok::<_, Infallible>(Frame::data(Bytes::from(text)))]);
+        let silence = stream::pending().take(usize::from(is_watch && code == 200));
+        std::future::ready(Response::builder().status(code).body(StreamBody::new(body.chain(silence))))
+    });
+    let cache = Cache::<Namespace>::start(kube::Client::new(service, "default"), CancellationToken::new());
+    let failure_after_retries = async || {
+        tokio::time::timeout(super::BACKOFF_MAX * 2, std::future::pending::<()>()).await.unwrap_err();
+        cache.last_failure().get()
+    };
+
+    assert!(failure_after_retries().await.is_some_and(|error| error.contains("forbidden")));
+
+    *is_forbidden.lock() = false;
+    assert_eq!(failure_after_retries().await, None);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_cache_catches_up_with_a_deletion_at_once_and_without_a_list() {
     let (cache, server) = warm_cache().await;
     let started = Instant::now();
