@@ -1,10 +1,11 @@
 //! The webhook configurations in effect, prepared once for each revision.
 
 use super::conditions::MatchConditions;
+use super::failed_calls::FailedCalls;
 use crate::egress::{ClientConfigError, Egress, WebhookClient};
 use crate::request::ResourceRequest;
 use parking_lot::Mutex;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::sync::Arc;
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::admission::matching::Selectors;
@@ -26,6 +27,8 @@ pub struct PreparedWebhook {
     pub conditions: MatchConditions,
     /// Its connection pool, or what is wrong with its `clientConfig`.
     pub client: Result<WebhookClient, ClientConfigError>,
+    /// Forgotten when its configuration changes, which may be the repair.
+    pub failed_calls: FailedCalls,
     revision: i64,
 }
 
@@ -80,6 +83,16 @@ impl WebhookConfigurations {
         }
         Ok(Arc::clone(&prepared.webhooks))
     }
+
+    /// Of the configurations that the last write saw. Each has its resourceVersion, by which a reader tells whether it is current.
+    pub fn failing(&self, now: jiff::Timestamp) -> Vec<Value> {
+        let all = [&self.mutating, &self.validating].map(|prepared| Arc::clone(&prepared.lock().webhooks));
+        let failing = |one: &Arc<PreparedWebhook>| {
+            let failures = one.failed_calls.lasting(now)?;
+            Some(json!({"name": one.webhook.name, "resourceVersion": one.revision.to_string(), "failures": failures}))
+        };
+        all.iter().flat_map(|webhooks| webhooks.iter()).filter_map(failing).collect()
+    }
 }
 
 fn prepare(egress: &Egress, name: &Arc<str>, revision: i64, webhook: &Value, is_mutating: bool) -> PreparedWebhook {
@@ -91,6 +104,7 @@ fn prepare(egress: &Egress, name: &Arc<str>, revision: i64, webhook: &Value, is_
         selectors: Selectors::parse(webhook),
         conditions: MatchConditions::compile(webhook),
         client: WebhookClient::from_client_config(egress, &webhook["clientConfig"]),
+        failed_calls: FailedCalls::default(),
         revision,
     }
 }

@@ -9,6 +9,7 @@ mod config_file;
 mod configuration;
 mod devices;
 mod equivalent;
+mod failed_calls;
 mod lookups;
 mod policy;
 mod webhook_metrics;
@@ -45,6 +46,11 @@ impl Chain {
     pub fn new(plugins: Plugins, pod_security: PodSecurity, authorizer: Arc<Authorizer>, egress: Egress) -> Self {
         let webhooks = WebhookConfigurations::new(egress);
         Self { plugins, pod_security, policies: Policies::default(), webhooks, authorizer }
+    }
+
+    /// The webhooks whose calls from this server keep failing, as `/xebec.io/v1/selfcheck` lists them.
+    pub fn failing_webhooks(&self, now: jiff::Timestamp) -> Vec<Value> {
+        self.webhooks.failing(now)
     }
 }
 

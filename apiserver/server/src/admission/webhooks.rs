@@ -181,6 +181,7 @@ async fn invoke<'a>(
     let started = Instant::now();
     let outcome = call(attributes, prepared, seen_as, (&object, &old)).await;
     webhook_metrics::observe(webhook, attributes.request.operation, &outcome, started.elapsed());
+    prepared.failed_calls.record(outcome.as_ref().err(), jiff::Timestamp::now());
 
     let patch = match outcome {
         Ok(Verdict::Allowed(patch)) => patch,

@@ -4,6 +4,7 @@ mod account;
 mod bearer;
 mod bootstrap_token;
 mod certificate;
+mod expiring;
 mod external_signer;
 mod flags;
 mod impersonate;
@@ -30,6 +31,7 @@ use crate::config_file::file_error;
 use crate::egress::Egress;
 use crate::http::{ClientCertificate, Issuer, Peer, Reply};
 use crate::objects::Objects;
+use expiring::ExpiringNodes;
 use http::{HeaderMap, HeaderName};
 use impersonate::LastModes;
 use issuer_discovery::IssuerDiscovery;
@@ -81,6 +83,8 @@ pub struct Authenticator {
     pub client_cas: ClientCas,
     /// The users' certificates that are rejected.
     pub revocations: Revocations,
+    /// The nodes that have not renewed the certificate that they use.
+    pub expiring_nodes: ExpiringNodes,
     accepts_bootstrap_tokens: bool,
     /// The names and headers of front proxies.
     pub request_header: RequestHeaderFlags,
@@ -119,6 +123,7 @@ impl Authenticator {
             accepts_bootstrap_tokens: own.enable_bootstrap_token_auth,
             last_modes: LastModes::default(),
             revocations: Revocations::default(),
+            expiring_nodes: ExpiringNodes::default(),
             issuers,
             request_header,
             token_keys,
@@ -172,7 +177,9 @@ impl Authenticator {
     fn certificate_user(&self, certificate: &ClientCertificate, headers: &HeaderMap) -> Result<Option<User>, Status> {
         let identity = &certificate.identity;
         // The handshake checked the validity, but a connection may outlive its certificate.
-        let seconds_left = identity.not_after_unix_seconds.saturating_sub(jiff::Timestamp::now().as_second());
+        let now = jiff::Timestamp::now().as_second();
+        let seconds_left = identity.not_after_unix_seconds.saturating_sub(now);
+        self.expiring_nodes.observe(&identity.common_name, &certificate.summary, now);
         CERTIFICATE_EXPIRATION.observe(&[], seconds_left as f64);
         if seconds_left < 0 {
             return Err(unauthorized());

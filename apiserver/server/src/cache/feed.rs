@@ -36,9 +36,10 @@ pub(super) async fn feed(cache: Arc<Cache>, store: Arc<Store>) {
     let mut history = HISTORY_REVISIONS;
     loop {
         match fill(&cache, &store, history).await {
-            Ok(()) => {}
+            Ok(()) => *cache.decryption_error.lock() = None,
             Err(StoreError::Encryption(error)) => {
                 tracing::error!(prefix = cache.source.prefix, error, "failed to fill the watch cache");
+                *cache.decryption_error.lock() = Some(error);
                 tokio::time::sleep(DECRYPT_RETRY_PAUSE).await;
                 continue;
             }

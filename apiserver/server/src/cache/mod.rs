@@ -60,6 +60,8 @@ pub struct Cache {
     revision: watch::Sender<i64>,
     progress_wanted: Notify,
     exact: AtomicBool,
+    /// Why the last attempt to fill it could not decrypt an object.
+    decryption_error: Mutex<Option<String>>,
     is_projection: bool,
     /// Cancelled when no further event will come.
     ended: CancellationToken,
@@ -75,6 +77,7 @@ impl Cache {
             revision,
             progress_wanted: Notify::new(),
             exact: AtomicBool::new(false),
+            decryption_error: Mutex::default(),
             is_projection: false,
             ended: CancellationToken::new(),
         }
@@ -177,6 +180,11 @@ impl Cache {
     /// consistent reads go to the store.
     pub fn is_exact(&self) -> bool {
         self.exact.load(Ordering::Acquire)
+    }
+
+    /// Why it cannot be filled, if the cause is a stored object.
+    pub fn decryption_error(&self) -> Option<String> {
+        self.decryption_error.lock().clone()
     }
 
     /// Sends a progress request; the response advances the cache's revision.

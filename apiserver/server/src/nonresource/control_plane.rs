@@ -27,6 +27,8 @@ pub const PATH: &str = "/xebec.io/v1/controlplane";
 const CANDIDATES_PREFIX: &str = "/xebec.io/leadership/";
 /// Followed by a master's name: what an installed master reports of itself (ADR 50).
 const REPORTS_PREFIX: &str = "/xebec/masters/";
+/// The one key with this prefix has what installed masters have last found to need attention (ADR 195).
+const HEALTH_PREFIX: &str = "/xebec/health";
 /// The share of the tolerated silence after which a member counts as not responding; small, since the whole response waits.
 const STATUS_TIMEOUT_PART: u32 = 3;
 /// Keys read below one prefix.
@@ -79,10 +81,11 @@ impl ControlPlane {
     async fn status_by(&self, server: &str, timeouts: &Timeouts) -> Result<Value, String> {
         let channel = self.channel(server)?;
         let mut cluster = ClusterClient::new(channel.clone());
-        let (list, candidates, reports) = tokio::try_join!(
+        let (list, candidates, reports, health) = tokio::try_join!(
             within(timeouts.attempt(), cluster.member_list(MemberListRequest { linearizable: false })),
             keys_below(&channel, CANDIDATES_PREFIX, timeouts),
             keys_below(&channel, REPORTS_PREFIX, timeouts),
+            keys_below(&channel, HEALTH_PREFIX, timeouts),
         )?;
         let list = list.into_inner();
 
@@ -94,6 +97,7 @@ impl ControlPlane {
             "servedBy": id(list.header.map_or(0, |header| header.member_id)),
             "members": members,
             "leaders": leaders(candidates),
+            "health": health.first().and_then(|record| serde_json::from_slice::<Value>(&record.value).ok()),
             "certificates": self.certificates.iter().map(|(name, file)| certificate(name, file)).collect::<Vec<_>>(),
         }))
     }

@@ -6,6 +6,7 @@ mod health;
 mod kubernetes_version;
 mod leaderships;
 mod openapi;
+mod self_check;
 mod zpages;
 
 pub use health::health;
@@ -19,6 +20,7 @@ use control_plane::ControlPlane;
 use discovery::Discovery;
 use http::{Method, Request, StatusCode};
 use openapi::LastDocument;
+use self_check::SelfCheck;
 use serde_json::json;
 use xebec_api::Status;
 use xebec_apiserver_core::cluster_version::published_features;
@@ -55,6 +57,7 @@ const ROOT_PATHS: &[&str] = &[
 pub struct Pages {
     control_plane: ControlPlane,
     openapi: LastDocument,
+    self_check: SelfCheck,
     zpages: Zpages,
 }
 
@@ -67,7 +70,7 @@ impl Pages {
         let zpages = Zpages::new(flags);
         let tls_cert_file = flags.serving.cert_file(&flags.tls_cert_file)?;
         let control_plane = ControlPlane::new(&Flags { tls_cert_file, ..flags.clone() });
-        Ok(Self { control_plane, openapi: LastDocument::default(), zpages })
+        Ok(Self { control_plane, openapi: LastDocument::default(), self_check: SelfCheck::default(), zpages })
     }
 }
 
@@ -103,6 +106,7 @@ pub async fn serve(
             Ok(json_reply(StatusCode::OK, &published_features(features())))
         }
         control_plane::PATH => pages.control_plane.serve(&objects.store.timeouts).await,
+        self_check::PATH => Box::pin(pages.self_check.serve(app)).await,
         zpages::FLAGZ if zpages::paths(features()).contains(&zpages::FLAGZ) => {
             pages.zpages.flagz(&app.cluster_version.flags, features().release, headers)
         }

@@ -16,6 +16,7 @@ async fn the_control_planes_status_names_leaders_certificates_and_backups() {
     while second.next().await.unwrap()["state"] != "alive" {}
     let name = api.get(PATH).await.1["members"][0]["name"].as_str().unwrap().to_owned();
     world.store(&format!("/xebec/masters/{name}"), r#"{"lastBackup":"2026-01-01T00:00:00Z"}"#.into()).await;
+    world.store("/xebec/health", r#"{"master":"m1"}"#.into()).await;
 
     // A member of a busy machine may miss the short timeout.
     crate::world::eventually("the member responds", async || {
@@ -25,6 +26,7 @@ async fn the_control_planes_status_names_leaders_certificates_and_backups() {
     .await;
     let (_, status) = api.get(PATH).await;
     assert_eq!(status["members"][0]["report"]["lastBackup"], "2026-01-01T00:00:00Z");
+    assert_eq!(status["health"], json!({"master": "m1"}));
     assert_eq!(status["leaders"], json!({"job": "first"}));
     assert_eq!(status["certificates"][0]["name"], "API server");
     let expires: jiff::Timestamp = status["certificates"][0]["expires"].as_str().unwrap().parse().unwrap();

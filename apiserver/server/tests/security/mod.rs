@@ -8,6 +8,7 @@ mod encryption;
 mod external_signer;
 mod impersonation;
 mod oidc;
+mod self_check;
 mod unsafe_deletion;
 mod zpages;
 
