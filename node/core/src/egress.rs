@@ -33,6 +33,21 @@ pub fn mss_clamping() -> String {
     text
 }
 
+/// To follow [`masquerading`]: gives the node's probes of other nodes a source in its pod range, so that firewalls and the network
+/// treat them as a pod's packets. They go to the first address of a range, which no pod has.
+pub fn probe_source(pod_cidrs: &[IpNet], cluster_cidrs: &[IpNet]) -> String {
+    let mut text = String::new();
+    for own in pod_cidrs {
+        let Some(cluster) = cluster_cidrs.iter().find(|cluster| cluster.contains(own)) else { continue };
+        let (ip, zero) = if own.addr().is_ipv4() { ("ip", "0.0.0.0") } else { ("ip6", "::") };
+
+        let is_probe = format!("{ip} daddr {cluster} {ip} daddr & {} == {zero} udp dport 53", own.hostmask());
+        let source = own.network();
+        text += &format!("add rule inet {TABLE} {CHAIN} {ip} saddr != {cluster} {is_probe} snat {ip} to {source}\n");
+    }
+    text
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -42,5 +57,11 @@ mod tests {
         let text = masquerading(&["10.244.1.0/24".parse().unwrap()], &["10.244.0.0/16".parse().unwrap()]);
         let rule = "ip saddr 10.244.1.0/24 ip daddr != 10.244.0.0/16 masquerade";
         assert!(text.contains(rule) && text.starts_with("add table inet xebec-egress\ndelete table"), "{text}");
+    }
+
+    #[test]
+    fn only_a_probe_gets_a_source_in_the_pod_range() {
+        let text = probe_source(&["10.244.1.0/24".parse().unwrap()], &["10.244.0.0/16".parse().unwrap()]);
+        assert!(text.ends_with("ip daddr & 0.0.0.255 == 0.0.0.0 udp dport 53 snat ip to 10.244.1.0\n"), "{text}");
     }
 }

@@ -67,6 +67,7 @@ pub mod restart_all;
 pub mod restart_notice;
 pub mod runtime_features;
 pub mod security;
+pub mod self_check;
 pub mod shutdown;
 pub mod static_pod;
 pub mod status;

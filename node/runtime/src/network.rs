@@ -2,7 +2,9 @@
 
 mod cni;
 mod firewall;
+mod probe;
 mod saved_cache;
+mod self_check;
 
 use std::{
     fs,
@@ -18,16 +20,17 @@ use k8s_openapi::api::{
     core::v1::{Node, Service},
     discovery::v1::EndpointSlice,
 };
+use tokio::sync::OnceCell;
 use tokio_util::sync::CancellationToken;
 use xebec_api::typed::node_network;
-use xebec_client::Cache;
+use xebec_client::{Cache, LastFailure};
 use xebec_node_core::{
     dns_failover, egress, network_policy,
     pod_network::Mode,
     proxy::{Family, Options, Ruleset},
 };
 
-use self::saved_cache::SavedCache;
+use self::{saved_cache::SavedCache, self_check::SelfCheck};
 use crate::{
     announcer::Announcer,
     dns::{self, failover::Failover},
@@ -82,6 +85,9 @@ pub(crate) struct Network {
     nodes: SavedCache<Node>,
     services: SavedCache<Service>,
     slices: SavedCache<EndpointSlice>,
+    proxy_failure: LastFailure,
+    /// Where DNS listens, once that is decided.
+    dns_port: Arc<OnceCell<u16>>,
 }
 
 impl Network {
@@ -98,6 +104,8 @@ impl Network {
             nodes: SavedCache::open(nodes, checkpoint("nodes"), node_network::project),
             services: SavedCache::open(services, checkpoint("services"), saved_cache::strip_service),
             slices: SavedCache::open(slices, checkpoint("endpointslices"), saved_cache::strip_slice),
+            proxy_failure: LastFailure::default(),
+            dns_port: Arc::default(),
             config: Arc::new(config),
             node_name,
         }
@@ -109,6 +117,17 @@ impl Network {
         loops.spawn("network policy", sources, move |sources| {
             enforcer.clone().run(sources, checkpoint.clone(), dns_addresses.clone())
         });
+    }
+
+    /// Starts trying the services, and publishing the outcome in the node's Node.
+    pub(crate) fn check_itself(
+        &self,
+        loops: &mut Loops,
+        client: kube::Client,
+        own_node: Cache<Node>,
+        enforcer: Option<Arc<Enforcer>>,
+    ) {
+        loops.spawn("self-check", SelfCheck { network: self.clone(), client, own_node, enforcer }, SelfCheck::run);
     }
 
     /// Starts the services that the flags leave on. Their rules and routes stay when they end.
@@ -141,7 +160,7 @@ impl Network {
         loops.spawn(
             "announcer",
             (self, own_node, view),
-            |(Self { config, node_name, nodes, services, slices }, own_node, view)| {
+            |(Self { config, node_name, nodes, services, slices, .. }, own_node, view)| {
                 let checkpoint = Checkpoint::new(&config.data_dir, "announced");
                 Announcer {
                     node_name,
@@ -171,7 +190,7 @@ impl Network {
             nodes: self.nodes.cache.clone(),
             cluster_cidrs: if has_other_cni { Vec::new() } else { self.cluster_cidrs() },
             has_other_proxy: self.config.disable_proxy,
-            listen_port: Arc::default(),
+            listen_port: self.dns_port.clone(),
         };
 
         let drained = CancellationToken::new();
@@ -250,7 +269,7 @@ impl Network {
             ipv6: self.has_ipv6().then(|| self.proxy_options()),
             node_port_ranges: self.config.nodeport_addresses.clone(),
             nodes: self.nodes.cache,
-            health: HealthServers::new(self.config.proxy_healthz_port, own_node),
+            health: HealthServers::new(self.config.proxy_healthz_port, own_node, self.proxy_failure.clone()),
             conntrack_max_per_core: Some(self.config.conntrack_max_per_core),
         };
         proxy.run(self.services.cache, self.slices.cache).await;

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use xebec_api::typed::network_policy::{KEY, NAMESPACE, Policy};
-use xebec_client::{Cache, ObjectKey, Recorder};
+use xebec_client::{Cache, LastFailure, ObjectKey, Recorder};
 use xebec_node_core::policy_subjects::{Addresses, Subjects};
 
 use self::{events::Reported, rules::Rules, sandboxes::Sandboxes};
@@ -63,6 +63,9 @@ pub struct Enforcer {
     /// Whether the runtime's sandboxes are as last listed. Policies change far more often than a node's own pods.
     are_sandboxes_known: AtomicBool,
     applied: watch::Sender<Applied>,
+    /// Of the list of policies, and then of their watch.
+    watch_failure: Mutex<LastFailure>,
+    apply_failure: LastFailure,
 }
 
 /// What the kernel's rules have.
@@ -81,6 +84,11 @@ impl Applied {
 }
 
 impl Enforcer {
+    /// Why the kernel's rules may lack a change of a policy.
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.apply_failure.get().or_else(|| self.watch_failure.lock().get())
+    }
+
     fn change(&self) -> u64 {
         self.changes.send_modify(|count| *count += 1);
         *self.changes.borrow()
@@ -172,7 +180,9 @@ impl Enforcer {
                 rules.subjects.update(live.is_some().then_some(&pods), addresses.as_ref());
             }
 
-            match rules.apply().await {
+            let applied = rules.apply().await;
+            self.apply_failure.record(&applied);
+            match applied {
                 Ok(()) if live.is_some() => {
                     reported = Reported::default();
                     self.applied.send_replace(Applied {
@@ -204,6 +214,7 @@ impl Enforcer {
     /// Returns the resolved policies once they are listed; they stay current until `stop`.
     async fn watch_policies(self: &Arc<Self>, api: Api<ConfigMap>, stop: CancellationToken) -> Policies {
         let config_maps = Cache::builder(api).start(stop);
+        *self.watch_failure.lock() = config_maps.last_failure();
         let policies = Policies::default();
 
         let parsed = policies.clone();
@@ -230,7 +241,9 @@ impl Enforcer {
     async fn until_served(&self, api: &Api<ConfigMap>, was_served: bool) {
         let mut has_warned = false;
         loop {
-            match api.list_metadata(&ListParams::default().limit(1)).await {
+            let listed = api.list_metadata(&ListParams::default().limit(1)).await;
+            self.watch_failure.lock().record(&listed);
+            match listed {
                 Ok(_) => {
                     self.applied.send_replace(Applied::default());
                     return;
@@ -283,6 +296,7 @@ mod tests {
             let enforcer = Enforcer::default();
             assert!(tokio::time::timeout(WAIT_MAX, enforcer.until_served(&api, was_served)).await.is_err());
             assert_eq!(enforcer.covers("uid", &[]).await, starts);
+            assert!(enforcer.failure().is_some());
         }
     }
 }

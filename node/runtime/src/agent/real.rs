@@ -236,6 +236,7 @@ fn start_network(
         };
         network.enforce_policies(loops, enforcer, sources);
     }
+    network.check_itself(loops, agent.client.clone(), agent.nodes.clone(), settings.network_policy.clone());
     network.start(settings.runtime.clone(), agent.nodes.clone(), agent.view.clone(), loops, &agent.stop);
 }
 

@@ -71,6 +71,7 @@ impl Network {
         table.check().await;
         let rules = egress::masquerading(ranges, &self.cluster_cidrs())
             + &egress::mss_clamping()
+            + &egress::probe_source(ranges, &self.cluster_cidrs())
             + &pod_addresses::host_port_exemption(egress::TABLE, &self.dns_addresses());
         if let Err(error) = table.set(rules).await {
             tracing::error!(%error, "failed to set up masquerading; pods cannot reach addresses outside the pod network");
@@ -82,7 +83,7 @@ impl Network {
     }
 
     /// `None` if the node's address is on none of its network interfaces, as behind NAT.
-    async fn pod_mtu(&self) -> Option<u32> {
+    pub(super) async fn pod_mtu(&self) -> Option<u32> {
         if self.config.network_plugin_mtu > 0 {
             return Some(self.config.network_plugin_mtu);
         }

@@ -40,6 +40,11 @@ impl<K: Cached + Serialize + PartialEq> SavedCache<K> {
         Self { cache, live, is_restored, is_current: watch::Sender::new(false), checkpoint, strip }
     }
 
+    /// Why the masters' changes do not arrive now.
+    pub(super) fn failure(&self) -> Option<String> {
+        self.live.last_failure().get()
+    }
+
     /// Waits until the cache has the masters' objects.
     pub(super) async fn current(&self) {
         self.is_current.subscribe().wait_for(|is_current| *is_current).await.ok();

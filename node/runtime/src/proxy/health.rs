@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 use tokio::{net::TcpListener, task::JoinSet};
 use tokio_util::task::AbortOnDropHandle;
-use xebec_client::{Cache, connection_shares::ConnectionShares};
+use xebec_client::{Cache, LastFailure, connection_shares::ConnectionShares};
 use xebec_node_core::{load_balancer, proxy::HealthCheck};
 
 /// Connections of one port; further ones wait to be accepted.
@@ -44,13 +44,15 @@ pub struct HealthServers {
     own_port: Option<u16>,
     state: Arc<Mutex<State>>,
     listeners: BTreeMap<u16, AbortOnDropHandle<()>>,
+    /// Of the last sync of the rules, for the node's self-check.
+    pub(super) sync_failure: LastFailure,
 }
 
 impl HealthServers {
     /// A port of 0 serves no `/healthz`.
-    pub(crate) fn new(own_port: u16, node: Cache<Node>) -> Self {
+    pub(crate) fn new(own_port: u16, node: Cache<Node>, sync_failure: LastFailure) -> Self {
         let state = Arc::new(Mutex::new(State { node: Some(node), ..State::default() }));
-        Self { own_port: Some(own_port).filter(|port| *port > 0), state, ..Self::default() }
+        Self { own_port: Some(own_port).filter(|port| *port > 0), state, sync_failure, ..Self::default() }
     }
 
     /// Returns whether every port is listened on.

@@ -94,6 +94,7 @@ impl Proxy {
                 services.iter().map(AsRef::as_ref),
                 slices.iter().map(AsRef::as_ref),
             );
+            self.health.sync_failure.record(&result);
             let is_served = self.health.update(result.is_ok(), checks).await;
             drop(timer);
 
