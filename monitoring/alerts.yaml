@@ -98,3 +98,122 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The newest backup is {{ $value | humanizeDuration }} old."
+  # One rule for each entry of docs/health.md. The label `severity` is the metric's own.
+  - name: xebec-health
+    rules:
+      - alert: XebecHealthMasters
+        expr: max by (severity) (xebec_health_findings{check="masters"}) > 0
+        for: 3m
+        annotations:
+          summary: "This does not hold: each master is a member with a quorum, and its API server is ready. Run `xebec status`."
+      - alert: XebecHealthStoreWrites
+        expr: max by (severity) (xebec_health_findings{check="store-writes"}) > 0
+        for: 3m
+        annotations:
+          summary: "This does not hold: each master commits a write. Run `xebec status`."
+      - alert: XebecHealthStoredObjects
+        expr: max by (severity) (xebec_health_findings{check="stored-objects"}) > 0
+        for: 3m
+        annotations:
+          summary: "This does not hold: each API server decrypts and decodes objects of every stored resource. Run `xebec status`."
+      - alert: XebecHealthWatchCaches
+        expr: max by (severity) (xebec_health_findings{check="watch-caches"}) > 0
+        for: 3m
+        annotations:
+          summary: "This does not hold: each API server's watch caches reach the store's revision. Run `xebec status`."
+      - alert: XebecHealthVirtualIP
+        expr: max by (severity) (xebec_health_findings{check="virtual-ip"}) > 0
+        for: 3m
+        annotations:
+          summary: "This does not hold: a master of this cluster answers at the virtual IP. Run `xebec status`."
+      - alert: XebecHealthNodeAccess
+        expr: max by (severity) (xebec_health_findings{check="node-access"}) > 0
+        for: 3m
+        annotations:
+          summary: "This does not hold: each API server authorizes a node's heartbeat. Run `xebec status`."
+      - alert: XebecHealthTokens
+        expr: max by (severity) (xebec_health_findings{check="tokens"}) > 0
+        for: 3m
+        annotations:
+          summary: "This does not hold: each API server accepts a ServiceAccount token that was issued earlier. Run `xebec status`."
+      - alert: XebecHealthControlLoops
+        expr: max by (severity) (xebec_health_findings{check="control-loops"}) > 0
+        for: 3m
+        annotations:
+          summary: "This does not hold: the scheduler and the controllers have leaders, and act on new objects. Run `xebec status`."
+      - alert: XebecHealthNodeCertificates
+        expr: max by (severity) (xebec_health_findings{check="node-certificates"}) > 0
+        for: 3m
+        annotations:
+          summary: "This does not hold: the certificate that each node uses has time left. Run `xebec status`."
+      - alert: XebecHealthNodes
+        expr: max by (severity) (xebec_health_findings{check="nodes"}) > 0
+        for: 3m
+        annotations:
+          summary: "This does not hold: each node reports, and is ready. Run `xebec status`."
+      - alert: XebecHealthPodNetwork
+        expr: max by (severity) (xebec_health_findings{check="pod-network"}) > 0
+        for: 3m
+        annotations:
+          summary: "This does not hold: each node reaches its neighbors' pod ranges, with large packets too. Run `xebec status`."
+      - alert: XebecHealthServiceRules
+        expr: max by (severity) (xebec_health_findings{check="service-rules"}) > 0
+        for: 3m
+        annotations:
+          summary: "This does not hold: each node's rules follow the Services. Run `xebec status`."
+      - alert: XebecHealthNetworkPolicies
+        expr: max by (severity) (xebec_health_findings{check="network-policies"}) > 0
+        for: 3m
+        annotations:
+          summary: "This does not hold: each node's rules follow the NetworkPolicies. Run `xebec status`."
+      - alert: XebecHealthDNS
+        expr: max by (severity) (xebec_health_findings{check="dns"}) > 0
+        for: 3m
+        annotations:
+          summary: "This does not hold: each node's DNS answers. Run `xebec status`."
+      - alert: XebecHealthWebhooks
+        expr: max by (severity) (xebec_health_findings{check="webhooks"}) > 0
+        for: 3m
+        annotations:
+          summary: "This does not hold: each admission webhook can be called, and denies no controller its pods. Run `xebec status`."
+      - alert: XebecHealthAggregatedAPIs
+        expr: max by (severity) (xebec_health_findings{check="aggregated-apis"}) > 0
+        for: 3m
+        annotations:
+          summary: "This does not hold: each aggregated API is available. Run `xebec status`."
+      - alert: XebecHealthQuotas
+        expr: max by (severity) (xebec_health_findings{check="quotas"}) > 0
+        for: 30m
+        annotations:
+          summary: "This does not hold: no quota denies a controller its pods. Run `xebec status`."
+      - alert: XebecHealthCertificates
+        expr: max by (severity) (xebec_health_findings{check="certificates"}) > 0
+        for: 15m
+        annotations:
+          summary: "This does not hold: the masters' certificates and CAs have time left. Run `xebec status`."
+      - alert: XebecHealthBackups
+        expr: max by (severity) (xebec_health_findings{check="backups"}) > 0
+        for: 15m
+        annotations:
+          summary: "This does not hold: the newest backup is recent, and has the keys that its data needs. Run `xebec status`."
+      - alert: XebecHealthConfiguration
+        expr: max by (severity) (xebec_health_findings{check="configuration"}) > 0
+        for: 30m
+        annotations:
+          summary: "This does not hold: the masters run one release and one valid configuration, and no change is unfinished. Run `xebec status`."
+      - alert: XebecHealthHardware
+        expr: max by (severity) (xebec_health_findings{check="hardware"}) > 0
+        for: 15m
+        annotations:
+          summary: "This does not hold: the masters' disks and links are fast enough, and their clocks agree. Run `xebec status`."
+      - alert: XebecHealthRedundancy
+        expr: max by (severity) (xebec_health_findings{check="redundancy"}) > 0
+        for: 1h
+        annotations:
+          summary: "This does not hold: the cluster survives the loss of a master. Run `xebec status`."
+      - alert: XebecHealthNotChecked
+        expr: time() - max(xebec_health_last_check_timestamp_seconds) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "No master has checked the cluster's health for {{ $value | humanizeDuration }}. Run `xebec status`."

@@ -5,8 +5,10 @@
 mod backup;
 pub mod commands;
 mod endpoint;
+mod error_text;
 pub mod failpoints;
 mod files;
+mod health;
 mod kubeadm;
 pub mod kubeconfig;
 pub mod machine;

@@ -27,6 +27,25 @@ pub fn within<T>(limit: Duration, work: impl Future<Output = Result<T>>) -> impl
     async move { tokio::time::timeout(limit, work).await.map_err(|_| anyhow!("no response within {} s", limit.as_secs()))? }
 }
 
+/// One time limit for several requests, which follow each other or run side by side.
+#[derive(Clone, Copy)]
+pub struct Deadline {
+    start: Instant,
+    limit: Duration,
+}
+
+impl Deadline {
+    pub fn after(limit: Duration) -> Self {
+        Self { start: Instant::now(), limit }
+    }
+
+    /// As [`within`].
+    pub fn limit<T>(self, work: impl Future<Output = Result<T>>) -> impl Future<Output = Result<T>> {
+        let work = tokio::time::timeout_at(self.start + self.limit, Box::pin(work));
+        async move { work.await.map_err(|_| anyhow!("no response within {} s", self.limit.as_secs()))? }
+    }
+}
+
 /// A failure that may pass without any change on this machine. It reads as its cause does.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", xebec_client::error_text::with_causes(.0.as_ref()))]

@@ -1,10 +1,11 @@
-//! What `xebec status` tells the operator to do.
+//! The [findings](crate::health) on the masters themselves, each with what to do.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 
 use crate::{
+    health::{Check, Finding, Severity},
     manifests,
     report::{Report, RestartingChild},
     survey::{Local, Member, Peer, Response, Survey},
@@ -48,174 +49,212 @@ pub struct Advice {
     pub warnings: Vec<String>,
 }
 
+impl FromIterator<Finding> for Advice {
+    fn from_iter<I: IntoIterator<Item = Finding>>(findings: I) -> Self {
+        let mut advice = Self::default();
+        for finding in findings {
+            match finding.severity {
+                Severity::Failure => advice.failures.push(finding.message),
+                Severity::Warning => advice.warnings.push(finding.message),
+            }
+        }
+        advice
+    }
+}
+
+/// The messages of [`findings`], as release 0.4 has exported them.
 pub fn advise(survey: &Survey, seen: &Observation) -> Advice {
-    let mut advice = Advice::default();
-    advice.on_this_master(survey, seen);
+    findings(survey, seen).into_iter().collect()
+}
+
+pub fn findings(survey: &Survey, seen: &Observation) -> Vec<Finding> {
+    let mut findings = Vec::from_iter(of_this_master(survey, seen));
     for (name, report) in &seen.reports {
         if *name == seen.name || survey.members().iter().any(|member| member.name == *name && survey.is_healthy(member))
         {
-            advice.on_report(name, report, seen.now);
+            findings.extend(of_report(name, report, seen.now).into_iter().map(|finding| finding.of(name)));
         }
     }
 
     if survey.serving().is_some() {
         for member in survey.members() {
-            advice.on_member(survey, member, seen);
+            findings.extend(of_member(survey, member, seen).into_iter().map(|finding| finding.of(member.label())));
         }
-        advice.on_cluster(survey, seen);
+        findings.extend(of_probes(seen));
+        findings.extend(of_cluster(survey, seen));
 
         let names = survey.members().iter().map(|member| member.name.as_str());
         let reports = names.filter_map(|name| Some((name, &seen.reports.get(name)?.manifests)));
-        advice.warnings.extend(manifests::warnings(&reports.collect()));
+        let warnings = manifests::warnings(&reports.collect());
+        findings.extend(warnings.into_iter().map(|warning| Finding::warning(Check::Configuration, warning)));
     }
-    advice
+    findings
 }
 
-impl Advice {
-    fn on_this_master(&mut self, survey: &Survey, seen: &Observation) {
-        let rejoin =
-            |name: &str| format!("run the command here that `xebec token create --role master` prints on {name}");
-        let restored = survey.peers.iter().find(|peer| survey.is_foreign(peer) && peer.has_quorum());
+fn of_this_master(survey: &Survey, seen: &Observation) -> Option<Finding> {
+    let rejoin = |name: &str| format!("run the command here that `xebec token create --role master` prints on {name}");
+    let restored = survey.peers.iter().find(|peer| survey.is_foreign(peer) && peer.has_quorum());
 
-        let failure = if seen.is_restoring && survey.peers.iter().any(Peer::has_quorum) {
-            "A restore was interrupted, and other masters serve: run `xebec restore --abandon`.".into()
-        } else if seen.is_restoring {
-            "A restore was interrupted: run it again.".into()
-        } else if survey.serving().is_some() && survey.own_member().is_none() {
-            format!("This master is no longer a member: {}, or `xebec reset`.", rejoin("a master"))
-        } else if !matches!(survey.local, Local::Running(_)) {
-            format!("This master does not respond: start it, or read its log ({}).", seen.log)
-        } else if survey.serving().is_some() {
-            return;
-        } else if let Some(peer) = restored {
-            format!("The cluster was restored without this master: {}.", rejoin(&peer.member.label()))
-        } else {
-            "The store has no quorum as seen from here: start or reconnect the other masters, which may still be serving. \
-             If they are lost for good, see \"Quorum lost\" on the disaster recovery page."
-                .into()
-        };
-        self.failures.push(failure);
+    let failure = if seen.is_restoring && survey.peers.iter().any(Peer::has_quorum) {
+        "A restore was interrupted, and other masters serve: run `xebec restore --abandon`.".into()
+    } else if seen.is_restoring {
+        "A restore was interrupted: run it again.".into()
+    } else if survey.serving().is_some() && survey.own_member().is_none() {
+        format!("This master is no longer a member: {}, or `xebec reset`.", rejoin("a master"))
+    } else if !matches!(survey.local, Local::Running(_)) {
+        format!("This master does not respond: start it, or read its log ({}).", seen.log)
+    } else if survey.serving().is_some() {
+        return None;
+    } else if let Some(peer) = restored {
+        format!("The cluster was restored without this master: {}.", rejoin(&peer.member.label()))
+    } else {
+        let message = "The store has no quorum as seen from here: start or reconnect the other masters, which may still be serving. \
+                       If they are lost for good, see \"Quorum lost\" on the disaster recovery page.";
+        return Some(Finding::failure(Check::Masters, message));
+    };
+    Some(Finding::failure(Check::Masters, failure).of(&seen.name))
+}
+
+fn of_member(survey: &Survey, member: &Member, seen: &Observation) -> Vec<Finding> {
+    let name = member.label();
+    let mut findings =
+        Vec::from_iter(fault_of(survey, member, seen).map(|fault| Finding::failure(Check::Masters, fault)));
+
+    for alarm in survey.status_of(member).iter().flat_map(|status| &status.alarms) {
+        findings.push(Finding::failure(
+            Check::StoreWrites,
+            format!("{name} reports `{alarm}`: see the troubleshooting page."),
+        ));
+    }
+    if let Some(skew) = seen.clock_skews.get(&name)
+        && skew.abs() > CLOCK_SKEW_MAX
+    {
+        let message = format!("{name} has a clock that is {} s from this master's: synchronize both.", skew.as_secs());
+        findings.push(Finding::warning(Check::Hardware, message));
+    }
+    findings
+}
+
+/// Why a member serves no clients.
+fn fault_of(survey: &Survey, member: &Member, seen: &Observation) -> Option<String> {
+    let name = member.label();
+    let replace = format!("replace it with `xebec member remove {name}` and `xebec join`");
+
+    Some(if survey.peers.iter().any(|peer| peer.member.address == member.address && survey.is_foreign(peer)) {
+        format!(
+            "{name} was restored as a separate cluster: to keep this one, stop {name} and {replace}; to keep that one, stop these masters."
+        )
+    } else if member.name.is_empty() {
+        format!("{name} has not finished joining: repeat `xebec join` on {}, or {replace}.", member.address)
+    } else if member.is_learner && survey.status_of(member).is_some() {
+        format!("{name} has not caught up with the store yet: wait, or read its log.")
+    } else if !survey.is_healthy(member) && survey.status_of(member).is_some() {
+        format!(
+            "{name} runs, but does not reach the store's leader: check the network between the masters, on port 2380 and with large packets."
+        )
+    } else if let Some(error) = refusal_by(survey, member) {
+        format!(
+            "{name} listens, but does not answer as a member ({error}): read its log, or restart it. If `xebec init` has made it a cluster of \
+             its own, see \"A second cluster from init\" on the disaster recovery page."
+        )
+    } else if !survey.is_healthy(member) && seen.reports.get(&name).is_some_and(has_new_package) {
+        format!(
+            "{name} is down, and has a new package: if it does not start, see \"A bad upgrade\" on the disaster recovery page."
+        )
+    } else if !survey.is_healthy(member) {
+        format!("{name} is down: start it, or {replace}.")
+    } else {
+        format!("{name} has an API server that is not ready ({}): read its log.", seen.api_errors.get(&name)?)
+    })
+}
+
+fn of_report(name: &str, report: &Report, now: Timestamp) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for RestartingChild { name: child, restarts, last_exit } in &report.restarting_children {
+        let message =
+            format!("{name} keeps restarting its {child} process ({restarts} times; {last_exit}): read its log.");
+        findings.push(Finding::failure(Check::Masters, message));
+    }
+    if let Some(error) = &report.config_error {
+        let message =
+            format!("{name} has a configuration error ({error}): fix it, and run `xebec config check` there.");
+        findings.push(Finding::failure(Check::Configuration, message));
     }
 
-    fn on_member(&mut self, survey: &Survey, member: &Member, seen: &Observation) {
-        let name = member.label();
-        let replace = format!("replace it with `xebec member remove {name}` and `xebec join`");
+    if let Some(error) = &report.virtual_ip_error {
+        findings.push(Finding::warning(Check::VirtualIp, format!("{name} cannot hold the virtual IP: {error}.")));
+    }
+    if report.certificates_expire.is_some_and(|end| end <= now) {
+        let message = format!("{name} has a certificate or CA that has expired: run `xebec certs check` there.");
+        findings.push(Finding::failure(Check::Certificates, message).since(report.certificates_expire));
+    } else if report.certificates_expire.is_some_and(|end| end.duration_since(now) < CERTIFICATES_WARNING) {
+        let message = format!("{name} has a certificate that ends within 90 days: run `xebec certs check` there.");
+        findings.push(Finding::warning(Check::Certificates, message));
+    }
+    if let Some(error) = &report.backup_error {
+        findings.push(Finding::warning(Check::Backups, format!("{name} failed to take a backup: {error}")));
+    }
+    findings
+}
 
-        if survey.peers.iter().any(|peer| peer.member.address == member.address && survey.is_foreign(peer)) {
-            self.failures.push(format!(
-                "{name} was restored as a separate cluster: to keep this one, stop {name} and {replace}; to keep that one, stop these masters."
-            ));
-        } else if member.name.is_empty() {
-            self.failures.push(format!(
-                "{name} has not finished joining: repeat `xebec join` on {}, or {replace}.",
-                member.address
-            ));
-        } else if member.is_learner && survey.status_of(member).is_some() {
-            self.failures.push(format!("{name} has not caught up with the store yet: wait, or read its log."));
-        } else if !survey.is_healthy(member) && survey.status_of(member).is_some() {
-            self.failures.push(format!(
-                "{name} runs, but does not reach the store's leader: check the network between the masters, on port 2380 and with large packets."
-            ));
-        } else if let Some(error) = refusal_by(survey, member) {
-            self.failures.push(format!(
-                "{name} listens, but does not answer as a member ({error}): read its log, or restart it. If `xebec init` has made it a cluster of \
-                 its own, see \"A second cluster from init\" on the disaster recovery page."
-            ));
-        } else if !survey.is_healthy(member) && seen.reports.get(&name).is_some_and(has_new_package) {
-            self.failures.push(format!("{name} is down, and has a new package: if it does not start, see \"A bad upgrade\" on the disaster recovery page."));
-        } else if !survey.is_healthy(member) {
-            self.failures.push(format!("{name} is down: start it, or {replace}."));
-        } else if let Some(error) = seen.api_errors.get(&name) {
-            self.failures.push(format!("{name} has an API server that is not ready ({error}): read its log."));
-        }
+fn of_probes(seen: &Observation) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    if let Some(error) = &seen.write_error {
+        let message = format!("The store takes no writes ({error}): check the masters' disks.");
+        findings.push(Finding::failure(Check::StoreWrites, message));
+    }
+    if let Some(error) = &seen.secrets_error {
+        let message = format!("Secrets cannot be read ({error}): run `xebec config check`.");
+        findings.push(Finding::failure(Check::StoredObjects, message));
+    }
+    if let Some(error) = &seen.virtual_ip_error {
+        let message =
+            format!("The virtual IP does not answer for this cluster ({error}): check the masters' links and logs.");
+        findings.push(Finding::failure(Check::VirtualIp, message));
+    }
+    findings
+}
 
-        for alarm in survey.status_of(member).iter().flat_map(|status| &status.alarms) {
-            self.failures.push(format!("{name} reports `{alarm}`: see the troubleshooting page."));
-        }
-        if let Some(skew) = seen.clock_skews.get(&name)
-            && skew.abs() > CLOCK_SKEW_MAX
-        {
-            self.warnings
-                .push(format!("{name} has a clock that is {} s from this master's: synchronize both.", skew.as_secs()));
-        }
+fn of_cluster(survey: &Survey, seen: &Observation) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let mut warn = |check, message: &str| findings.push(Finding::warning(check, message));
+
+    for name in &seen.former_masters {
+        let remedy = "unless this one is a test copy, stop it and join it to this one";
+        warn(Check::Configuration, &format!("{name} still runs the cluster from before the restore: {remedy}."));
+    }
+    if seen.has_unverified_kubelets {
+        let remedy = "once the last node is converted, see \"Finish\" on the kubeadm migration page";
+        warn(Check::Configuration, &format!("Kubelets' certificates are not verified: {remedy}."));
+    }
+    if seen.is_rotating {
+        warn(Check::Configuration, "A rotation is not finished: run `xebec certs rotate`.");
     }
 
-    fn on_report(&mut self, name: &str, report: &Report, now: Timestamp) {
-        for RestartingChild { name: child, restarts, last_exit } in &report.restarting_children {
-            self.failures.push(format!(
-                "{name} keeps restarting its {child} process ({restarts} times; {last_exit}): read its log."
-            ));
-        }
-        if let Some(error) = &report.config_error {
-            self.failures.push(format!(
-                "{name} has a configuration error ({error}): fix it, and run `xebec config check` there."
-            ));
-        }
-
-        if let Some(error) = &report.virtual_ip_error {
-            self.warnings.push(format!("{name} cannot hold the virtual IP: {error}."));
-        }
-        if report.certificates_expire.is_some_and(|end| end <= now) {
-            self.failures
-                .push(format!("{name} has a certificate or CA that has expired: run `xebec certs check` there."));
-        } else if report.certificates_expire.is_some_and(|end| end.duration_since(now) < CERTIFICATES_WARNING) {
-            self.warnings
-                .push(format!("{name} has a certificate that ends within 90 days: run `xebec certs check` there."));
-        }
-        if let Some(error) = &report.backup_error {
-            self.warnings.push(format!("{name} failed to take a backup: {error}"));
-        }
+    let reports: Vec<_> = survey.members().iter().filter_map(|member| seen.reports.get(&member.name)).collect();
+    let newest = reports.iter().filter_map(|report| report.last_backup).max();
+    if !seen.backup_interval.is_zero()
+        && newest.is_none_or(|taken| seen.now.duration_since(taken) / 2 > seen.backup_interval)
+    {
+        warn(Check::Backups, "There is no recent backup: run `xebec backup`.");
     }
 
-    fn on_cluster(&mut self, survey: &Survey, seen: &Observation) {
-        if let Some(error) = &seen.write_error {
-            self.failures.push(format!("The store takes no writes ({error}): check the masters' disks."));
-        }
-        if let Some(error) = &seen.secrets_error {
-            self.failures.push(format!("Secrets cannot be read ({error}): run `xebec config check`."));
-        }
-        if let Some(error) = &seen.virtual_ip_error {
-            self.failures.push(format!(
-                "The virtual IP does not answer for this cluster ({error}): check the masters' links and logs."
-            ));
-        }
-
-        for name in &seen.former_masters {
-            self.warnings.push(format!(
-                "{name} still runs the cluster from before the restore: unless this one is a test copy, stop it and join it to this one."
-            ));
-        }
-        if seen.has_unverified_kubelets {
-            let remedy = "once the last node is converted, see \"Finish\" on the kubeadm migration page";
-            self.warnings.push(format!("Kubelets' certificates are not verified: {remedy}."));
-        }
-        if seen.is_rotating {
-            self.warnings.push("A rotation is not finished: run `xebec certs rotate`.".into());
-        }
-
-        let reports: Vec<_> = survey.members().iter().filter_map(|member| seen.reports.get(&member.name)).collect();
-        let newest = reports.iter().filter_map(|report| report.last_backup).max();
-        if !seen.backup_interval.is_zero()
-            && newest.is_none_or(|taken| seen.now.duration_since(taken) / 2 > seen.backup_interval)
-        {
-            self.warnings.push("There is no recent backup: run `xebec backup`.".into());
-        }
-
-        let versions: BTreeSet<_> =
-            reports.iter().map(|report| &report.version).filter(|version| !version.is_empty()).collect();
-        if versions.len() > 1 {
-            self.warnings.push("The masters run different versions: finish the upgrade with `xebec upgrade`.".into());
-        }
-        let settings: Vec<_> = reports.iter().filter_map(|report| report.settings.as_ref()).collect();
-        if settings.windows(2).any(|pair| pair[0] != pair[1]) {
-            self.warnings.push("The masters run with different `cluster` settings: make their config.yaml files agree, and restart them.".into());
-        }
-
-        if survey.members().len() < 3 {
-            let add = "add masters, to three, with `xebec token create --role master`";
-            self.warnings.push(format!("The cluster does not survive the loss of a master: {add}."));
-        }
+    let versions: BTreeSet<_> =
+        reports.iter().map(|report| &report.version).filter(|version| !version.is_empty()).collect();
+    if versions.len() > 1 {
+        warn(Check::Configuration, "The masters run different versions: finish the upgrade with `xebec upgrade`.");
     }
+    let settings: Vec<_> = reports.iter().filter_map(|report| report.settings.as_ref()).collect();
+    if settings.windows(2).any(|pair| pair[0] != pair[1]) {
+        let remedy = "make their config.yaml files agree, and restart them";
+        warn(Check::Configuration, &format!("The masters run with different `cluster` settings: {remedy}."));
+    }
+
+    if survey.members().len() < 3 {
+        let add = "add masters, to three, with `xebec token create --role master`";
+        warn(Check::Redundancy, &format!("The cluster does not survive the loss of a master: {add}."));
+    }
+    findings
 }
 
 fn refusal_by<'a>(survey: &'a Survey, member: &Member) -> Option<&'a str> {

@@ -1,4 +1,4 @@
-//! The installer's decisions: the [`plans`] of its commands, the [`advice`] of `xebec status`, and when a master may
+//! The installer's decisions: the [`plans`] of its commands, the cluster's [`health`], and when a master may
 //! [`restart`] itself. `xebec-installer`, the only user of this crate, observes and acts.
 
 #![forbid(unsafe_code)]
@@ -15,6 +15,7 @@ pub mod encryption;
 pub mod extensions;
 pub mod hardening;
 pub mod harmful_settings;
+pub mod health;
 pub mod kubeadm;
 pub mod manifest_sync;
 pub mod manifests;

@@ -3,10 +3,13 @@
 
 use jiff::Timestamp;
 
-use crate::{advice::Advice, names::listed};
-
-/// Nodes that get a line of their own.
-pub const LINES_MAX: usize = 10;
+use crate::{
+    health::{
+        Check, Finding,
+        finding::{bounded, printable},
+    },
+    names::listed,
+};
 
 /// A node that is not ready.
 #[derive(Clone, Debug, Default)]
@@ -20,26 +23,23 @@ pub struct UnreadyNode {
 }
 
 /// `total` counts the ready nodes too.
-pub fn advise(total: usize, unready: &[UnreadyNode]) -> Advice {
-    let mut advice = Advice::default();
+pub fn findings(total: usize, unready: &[UnreadyNode]) -> Vec<Finding> {
     if !unready.is_empty() && unready.len() == total && unready.iter().all(|node| node.message.is_none()) {
-        let names: Vec<_> = unready.iter().map(|node| &node.name).collect();
-        advice.failures.push(format!(
+        let subjects: Vec<_> = unready.iter().map(|node| node.name.clone()).collect();
+        let last = unready.iter().filter_map(|node| node.since).max();
+        let message = format!(
             "No node reports{}: {}. Unless all are off, the masters refuse them or cannot be reached; run \
              `journalctl -u xebec-node` on one.",
-            since(unready.iter().filter_map(|node| node.since).max()),
-            listed(names),
-        ));
-        return advice;
+            since(last),
+            listed(&subjects),
+        );
+        return vec![Finding { subjects, ..Finding::failure(Check::Nodes, message).since(last) }];
     }
 
-    advice.warnings.extend(unready.iter().take(LINES_MAX).map(describe));
-    if unready.len() > LINES_MAX {
-        advice
-            .warnings
-            .push(format!("{} more nodes are not ready: run `kubectl get nodes`.", unready.len() - LINES_MAX));
-    }
-    advice
+    let finding = |node: &UnreadyNode| Finding::warning(Check::Nodes, describe(node)).of(&node.name).since(node.since);
+    bounded(unready.iter().map(finding).collect(), |rest| {
+        format!("{rest} more nodes are not ready: run `kubectl get nodes`.")
+    })
 }
 
 fn describe(node: &UnreadyNode) -> String {
@@ -48,6 +48,7 @@ fn describe(node: &UnreadyNode) -> String {
 
     match message {
         Some(message) => {
+            let message = printable(message);
             format!("The node {name} is not ready{since} ({message}): run `journalctl -u xebec-node` there.")
         }
         None if stateful_pods.is_empty() => {
@@ -68,6 +69,11 @@ fn since(time: Option<Timestamp>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::advice::Advice;
+
+    fn advise(total: usize, unready: &[UnreadyNode]) -> Advice {
+        findings(total, unready).into_iter().collect()
+    }
 
     fn silent(name: &str) -> UnreadyNode {
         UnreadyNode { name: name.into(), since: Some(Timestamp::UNIX_EPOCH), ..UnreadyNode::default() }

@@ -2,11 +2,14 @@
 
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use xebec_installer_core::encryption::prefix_of;
 
 use super::{archive::Contents, snapshot};
-use crate::machine::{Machine, encryption, needed_keys};
+use crate::{
+    files,
+    machine::{MISSING_KEY_FILE, Machine, encryption, needed_keys},
+};
 
 /// Says which key the objects in the snapshot need and `contents` lack, if any. Only a key's name is compared.
 pub async fn first(machine: &Machine, contents: &Contents, snapshot: &Path) -> Result<Option<String>> {
@@ -21,12 +24,40 @@ pub async fn first(machine: &Machine, contents: &Contents, snapshot: &Path) -> R
     Ok(needed_keys::missing(&config, encrypted).first().map(ToString::to_string))
 }
 
+/// Remembers what the newest archive lacks. It may be encrypted, so nobody here can look into it later.
+pub fn note(machine: &Machine, missing: Option<&str>) -> Result<()> {
+    let path = machine.master_dir().join(MISSING_KEY_FILE);
+    missing.map_or_else(|| files::remove_file(&path), |missing| files::write(&path, missing))
+}
+
+/// Fails if the newest archive lacks a key.
+pub fn check_newest(machine: &Machine) -> Result<()> {
+    match files::read_optional(&machine.master_dir().join(MISSING_KEY_FILE))? {
+        Some(missing) => {
+            bail!("the newest archive cannot be restored whole: {missing}. Put the key back, and run `xebec backup`.")
+        }
+        None => Ok(()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use xebec_installer_core::encryption::readable_prefixes;
 
     use super::*;
     use crate::{machine::keys::Keys, testing};
+
+    #[test]
+    fn an_archive_without_its_key_is_reported_until_a_whole_one_follows() {
+        let (_dir, machine) = testing::machine("");
+        files::create_dir(&machine.master_dir(), 0o700).unwrap();
+
+        note(&machine, Some("it lacks `one`")).unwrap();
+        assert!(check_newest(&machine).unwrap_err().to_string().contains("it lacks `one`"));
+
+        note(&machine, None).unwrap();
+        check_newest(&machine).unwrap();
+    }
 
     #[tokio::test]
     async fn only_the_current_version_of_an_object_needs_its_key() {

@@ -66,13 +66,16 @@ pub async fn take(machine: &Machine, directory: &Directory, kind: Kind) -> Resul
     );
 
     // It is taken all the same: the other objects are worth having, and the key may be found.
-    if let Some(missing) = super::missing_keys::first(machine, &contents, &staging.0.join(SNAPSHOT_FILE)).await? {
+    let missing = super::missing_keys::first(machine, &contents, &staging.0.join(SNAPSHOT_FILE)).await?;
+    if let Some(missing) = &missing {
         eprintln!("warning: this archive cannot be restored whole: {missing}");
     }
 
     contents.write(&staging.0)?;
     let packed = archive::pack(&staging.0, &machine.config.backup.recipients).await?;
-    directory.publish(packed, kind.name(), contents.manifest.taken).await
+    let path = directory.publish(packed, kind.name(), contents.manifest.taken).await?;
+    super::missing_keys::note(machine, missing.as_deref())?;
+    Ok(path)
 }
 
 async fn save_snapshot(machine: &Machine, kind: Kind, path: &Path) -> Result<()> {

@@ -24,6 +24,7 @@ use super::{
     revoke, status,
 };
 use crate::{
+    health::Guard,
     machine::{
         Machine, encryption,
         keys::{Keys, Rotation, SharedKeys, active_ca},
@@ -41,6 +42,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_MAX: Duration = Duration::from_secs(10);
 /// Secrets that may fail before one pass over them ends.
 const FAILED_REWRITES_MAX: usize = 3;
+const WAY_BACK: &str = "the old keys are accepted until a rotation's last step, so remove the cause and run `xebec certs rotate`; \
+                        after that step, only a backup has them";
 const COLUMNS: [(&str, &str); 4] =
     [("FILE", "file"), ("ENDS", "ends"), ("DAYS LEFT", "daysLeft"), ("ISSUER", "issuer")];
 
@@ -127,8 +130,12 @@ async fn rotate(machine: &Machine, wanted: Kinds, flags: PlanFlags, check_args: 
         has_own_encryption: own_encryption.as_ref().is_some_and(covers_secrets),
     };
 
-    carry_out(rotate::plan(&seen, wanted, flags.force)?, flags.dry_run, async |step| rotating.perform(step).await)
-        .await?;
+    let mut guard = Guard::new(machine, WAY_BACK);
+    carry_out(rotate::plan(&seen, wanted, flags.force)?, flags.dry_run, async |step| match step {
+        Step::AwaitMasters | Step::AwaitNodes => rotating.perform(step).await,
+        step => guard.step_of_masters(rotating.perform(step)).await,
+    })
+    .await?;
     if !flags.dry_run {
         println!("rotated; copy {} again, and take a backup", machine.kubeconfig().display());
     }

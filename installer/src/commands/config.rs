@@ -10,11 +10,9 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
 use serde_json::Value;
 use xebec_installer_core::{
-    advice::Advice,
-    config_rollout,
     encryption::{KeyLoss, readable_prefixes},
     settings::Settings,
-    shared_config::{Difference, differences},
+    shared_config::differences,
 };
 
 use super::{
@@ -166,30 +164,6 @@ async fn check_shared(machine: &Machine) -> Result<()> {
         Some(difference) => bail!("{difference}"),
         None => Ok(()),
     }
-}
-
-/// What `xebec status` says of the masters' configurations.
-pub(super) async fn advice(machine: &Machine) -> Result<Advice> {
-    let current = Revisions::read(machine, &Keys::load(machine)?).await?.current;
-    let masters = shared_config::masters(&StoreClient::local(machine)?).await?;
-
-    let mut advice = config_rollout::advise(&masters, current.as_deref());
-    if current.is_none() {
-        advice.warnings.extend(shared_differences(machine).await);
-    }
-    Ok(advice)
-}
-
-/// The settings in which the masters already run differently.
-async fn shared_differences(machine: &Machine) -> Vec<String> {
-    let published = within(STORE_TIMEOUT, shared_config::published(machine)).await.unwrap_or_default();
-    let Ok(keys) = Keys::load(machine) else { return Vec::new() };
-
-    let own = shared_config::digests(machine, &keys);
-    let found = differences(&own, &published.others);
-    let is_running =
-        |difference: &&Difference| published.running.as_ref().is_some_and(|running| !difference.is_new(&own, running));
-    found.iter().filter(is_running).map(|difference| format!("In config.yaml, {difference}.")).collect()
 }
 
 /// Fails if the configuration lacks the key of a stored Secret. Returns whether the store could be read.

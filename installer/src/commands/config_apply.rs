@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     files,
+    health::Guard,
     machine::{
         Machine, config_trial,
         keys::Keys,
@@ -188,13 +189,17 @@ impl<'a> Rollout<'a> {
     async fn carry_out(&self, plan: Plan<Step>, wanted: &SharedConfig, flags: RolloutFlags) -> Result<()> {
         let machine = self.machine;
         let limit = Duration::from_secs(flags.timeout_seconds);
-        carry_out(plan, flags.plan.dry_run, async |step| match step {
+        let perform = async |step| match step {
             Step::Try(member) => self.try_here(&member, wanted, limit).await,
             Step::RollOut(member) => {
                 self.roll_out(&member, limit).await.context("the rollout has stopped; see `xebec status`")
             }
-        })
-        .await?;
+        };
+
+        // Each master judges its own trial by the same list. This catches what it may not take back, or has left to the others.
+        let mut guard =
+            Guard::new(machine, "the masters go on to the new revision, and `xebec config rollback` is the way back");
+        carry_out(plan, flags.plan.dry_run, async |step| guard.step(perform(step)).await).await?;
 
         if !flags.plan.dry_run {
             let revisions = Revisions::read(machine, &self.keys).await?;

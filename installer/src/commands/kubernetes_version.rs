@@ -6,7 +6,6 @@
 use std::{collections::BTreeMap, net::IpAddr, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use futures::future::join_all;
 use http::{Method, Request};
 use kube::Client;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -14,11 +13,11 @@ use serde::{Deserialize, de::DeserializeOwned};
 use xebec_api::Release;
 use xebec_client::{ConnectOptions, Connection};
 use xebec_installer_core::plan::Plan;
-use xebec_installer_core::survey::Member;
 
 use super::output::PlanFlags;
 use crate::{
     backup,
+    health::Guard,
     machine::{Machine, survey},
     wait::{retry, within},
 };
@@ -133,14 +132,23 @@ pub(super) async fn change(cluster: &Cluster, target: Release, plan: PlanFlags, 
         return Ok(());
     }
 
-    if let Some(machine) = &cluster.machine {
-        backup::take_unless_test_copy(machine).await.context("failed to take a backup, so the version is unchanged")?;
+    let way_back = format!("the way back is `xebec upgrade --kubernetes {}`", rehearsal.from);
+    let step = async {
+        let changed = call::<Rehearsal>(server, Method::PUT, &url).await;
+        changed.context("failed to change the version; run the command again")?;
+        wait_until_followed(cluster, target, limit).await
+    };
+    match &cluster.machine {
+        Some(machine) => {
+            backup::take_unless_test_copy(machine)
+                .await
+                .context("failed to take a backup, so the version is unchanged")?;
+            Guard::new(machine, &way_back).step_of_masters(step).await?;
+        }
+        None => step.await?,
     }
-    let changed = call::<Rehearsal>(server, Method::PUT, &url).await;
-    changed.context("failed to change the version; run the command again")?;
 
-    wait_until_followed(cluster, target, limit).await?;
-    println!("the cluster is at Kubernetes {target}; the way back is `xebec upgrade --kubernetes {}`", rehearsal.from);
+    println!("the cluster is at Kubernetes {target}; {way_back}");
     Ok(())
 }
 
@@ -167,22 +175,6 @@ pub(super) async fn require(machine: &Machine, release: Release) -> Result<()> {
         "the cluster is at Kubernetes {version}; change that with `xebec upgrade --kubernetes {release}`"
     );
     Ok(())
-}
-
-/// For `xebec status`: advice for each master of release 0.3 that runs beside others at a later version.
-pub(super) async fn outdated_masters(machine: &Machine, members: &[&Member]) -> Vec<String> {
-    let versions = join_all(members.iter().map(|member| version_at(machine, member.address))).await;
-    let oldest = Release::OLDEST.to_string();
-    let Some(raised) = versions.iter().flatten().find(|version| **version != oldest) else { return Vec::new() };
-
-    let mut advice = Vec::new();
-    for (member, version) in members.iter().zip(&versions) {
-        if version.as_ref().is_err_and(|error| error.is::<OldMaster>()) {
-            let remedy = "install the other masters' package there, and restart it";
-            advice.push(format!("{} serves Kubernetes {oldest} in a cluster at {raised}: {remedy}.", member.name));
-        }
-    }
-    advice
 }
 
 async fn version_at(machine: &Machine, address: IpAddr) -> Result<String> {

@@ -5,9 +5,7 @@ mod command_line;
 pub mod config;
 mod config_apply;
 mod config_show;
-mod control_plane;
 mod drain;
-mod extension_status;
 mod from_kubeadm;
 mod hardening;
 pub mod init;
@@ -19,7 +17,6 @@ pub mod kubeconfig;
 mod kubernetes_version;
 pub mod member;
 mod node_flags;
-mod node_status;
 mod output;
 mod prepared;
 #[cfg(test)]

@@ -7,6 +7,8 @@ use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 use xebec_installer_core::plan::Plan;
 
+pub use crate::error_text::one_line;
+
 /// Flags of the commands that make a plan.
 #[derive(Args, Clone, Copy)]
 pub struct PlanFlags {
@@ -96,9 +98,4 @@ pub fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [
         text.push('\n');
     }
     text
-}
-
-/// An error and its causes on one line, without what they repeat of each other.
-pub fn one_line(error: &anyhow::Error) -> String {
-    xebec_client::error_text::with_causes(error.as_ref()).split_whitespace().collect::<Vec<_>>().join(" ")
 }

@@ -24,6 +24,7 @@ use crate::{
     Role,
     backup::bucket,
     files::{self, Staging},
+    health::control_plane::CONTROL_PLANE_PATH,
     machine::{Machine, STORE_CLIENT_PORT, keys::Keys, not_installed, program, service::Service, store_client},
     wait::within,
 };
@@ -103,10 +104,12 @@ async fn master_parts(machine: &Machine, check_args: CheckArgs) -> Vec<Part> {
         metrics(TcpStream::connect(address).await?).await
     };
 
+    let status = status::read(machine, check_args).await;
     vec![
-        ("status.txt", Ok(status::read(machine, check_args).await.text)),
+        ("status.txt", Ok(status.text)),
+        ("status.json", Ok(format!("{:#}\n", status.document))),
         ("certificates.txt", certs::list(machine)),
-        ("control-plane.json", api(super::control_plane::CONTROL_PLANE_PATH).await),
+        ("control-plane.json", api(CONTROL_PLANE_PATH).await),
         ("metrics-apiserver.txt", api("/metrics").await),
         ("metrics-store.txt", within(PART_TIMEOUT, store_metrics(machine)).await),
         ("metrics-scheduler.txt", within(PART_TIMEOUT, plain(&entries.scheduler, "127.0.0.1:10259")).await),

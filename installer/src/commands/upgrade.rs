@@ -16,7 +16,6 @@ use xebec_installer_core::{
 
 use super::{
     CheckArgs, Location, certs,
-    control_plane::{check_reconciling, wait_for_reconciling},
     kubernetes_version::{self, Cluster},
     output::{PlanFlags, carry_out},
     status,
@@ -24,6 +23,10 @@ use super::{
 };
 use crate::{
     backup,
+    health::{
+        Guard,
+        control_plane::{check_reconciling, wait_for_reconciling},
+    },
     machine::{
         Machine,
         keys::Keys,
@@ -41,6 +44,8 @@ const MASTER_MAX: Duration = Duration::from_secs(60);
 const NODE_MAX: Duration = Duration::from_secs(600);
 const STOPPED: &str =
     "the upgrade has stopped; see `xebec status`, and \"A bad upgrade\" on the disaster recovery page";
+const WAY_BACK: &str =
+    "to go back, install the previous package on the masters and run `xebec upgrade`; to go on, run it as it is";
 
 /// Flags of `xebec upgrade`.
 #[derive(Args)]
@@ -95,15 +100,18 @@ pub(super) async fn run(flags: Upgrade, check_args: CheckArgs) -> Result<()> {
         reconciling.context("refused: nothing reconciles; see `xebec status` (--force overrides this check)")?;
     }
 
+    let mut guard = Guard::new(machine, WAY_BACK);
     carry_out(plan, flags.plan.dry_run, async |step| match step {
         Step::Backup => {
             backup::take_unless_test_copy(machine).await.context("failed to take a backup, so no master was restarted")
         }
         Step::Restart(member) => {
-            restart(machine, &member, &Restart { limit, must_reconcile, excused: &[] }).await.context(STOPPED)
+            let terms = Restart { limit, must_reconcile, excused: &[] };
+            guard.step_of_masters(async { restart(machine, &member, &terms).await.context(STOPPED) }).await
         }
         Step::RestartThroughKeyring => {
-            certs::restart_masters(machine, limit * u32::try_from(survey.members().len())?).await.context(STOPPED)
+            let limit = limit * u32::try_from(survey.members().len())?;
+            guard.step_of_masters(async { certs::restart_masters(machine, limit).await.context(STOPPED) }).await
         }
     })
     .await?;

@@ -25,6 +25,7 @@ use super::{
     output::{PlanFlags, carry_out, one_line},
 };
 use crate::{
+    health::Guard,
     machine::{Machine, program, records::MASTERS_PREFIX, store_client::StoreClient},
     node_upgrades::{annotate, annotation},
     wait::retry,
@@ -32,6 +33,10 @@ use crate::{
 
 /// Time for which a restarted node must stay up: a kubelet reports its status every 10 s.
 const STABLE_MIN: Duration = Duration::from_secs(10);
+/// Further time in which the new agent's self-check reports a failure. Only the first batch is watched for so long: a bad release shows
+/// there, and a later batch's failure stops the ones after it.
+const SELF_CHECK_MAX: Duration = Duration::from_secs(35);
+const WAY_BACK: &str = "to go back, install the previous package on the upgraded nodes and restart xebec-node; to go on, run the command again";
 
 /// Flags of `xebec upgrade --nodes`.
 #[derive(Args)]
@@ -81,7 +86,17 @@ pub(super) async fn run(
     let count: usize = plan.steps.iter().map(|batch| batch.0.len()).sum();
 
     let upgrading = Upgrading { machine, nodes, wanted, drains: flags.drain, force: plan_flags.force, limit };
-    carry_out(plan, plan_flags.dry_run, async |batch| upgrading.upgrade_batch(batch).await).await?;
+    let mut guard = Guard::new(machine, WAY_BACK);
+    let mut observation = SELF_CHECK_MAX;
+    carry_out(plan, plan_flags.dry_run, async |batch| {
+        let observed = async {
+            upgrading.upgrade_batch(batch).await?;
+            tokio::time::sleep(std::mem::take(&mut observation)).await;
+            Ok(())
+        };
+        guard.step(observed).await
+    })
+    .await?;
     if !plan_flags.dry_run {
         println!("upgraded {count} of {} nodes to {release}", seen.len());
     }

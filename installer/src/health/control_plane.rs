@@ -7,11 +7,15 @@ use anyhow::{Result, ensure};
 use futures::future::try_join_all;
 use serde::Deserialize;
 use serde_json::Value;
-use xebec_installer_core::{args, slowness};
+use xebec_installer_core::{
+    args,
+    health::{Check, Finding},
+    slowness,
+};
 
 use crate::{machine::Machine, wait::retry};
 
-pub(super) const CONTROL_PLANE_PATH: &str = "/xebec.io/v1/controlplane";
+pub const CONTROL_PLANE_PATH: &str = "/xebec.io/v1/controlplane";
 /// A component is healthy there while its leader keeps renewing a Lease, which takes its loop, an API server and the store.
 const COMPONENTS_PATH: &str = "/api/v1/componentstatuses";
 const LEASES_PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
@@ -22,7 +26,7 @@ const ELECTION_FLAGS: [&str; 3] = ["leader-elect", "leader-elect-resource-name",
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct ControlPlane {
+pub struct ControlPlane {
     /// The ID of the responding master's store member, in hex.
     pub served_by: String,
     /// By election.
@@ -52,7 +56,7 @@ impl ControlPlane {
     }
 
     /// A warning for each slow disk and link.
-    pub fn slowness(&self) -> Vec<String> {
+    pub fn slowness(&self) -> Vec<Finding> {
         let mut warnings = Vec::new();
         for Member { name, raft, .. } in &self.members {
             warnings.extend(slowness::of_sync(name, Duration::from_millis(raft.sync_millis)));
@@ -62,7 +66,7 @@ impl ControlPlane {
                 warnings.extend(round_trip.and_then(|time| slowness::of_round_trip(name, &follower.name, time)));
             }
         }
-        warnings
+        warnings.into_iter().map(|warning| Finding::warning(Check::Hardware, warning)).collect()
     }
 }
 
@@ -79,7 +83,7 @@ fn elected(machine: &Machine) -> impl Iterator<Item = (&'static str, &'static st
 
 /// Fails unless the scheduler and the controllers each have a leader that has worked lately. An API server judges that by its own
 /// clock, so one that says so is enough.
-pub(super) async fn check_reconciling(machine: &Machine, servers: &[IpAddr]) -> Result<()> {
+pub async fn check_reconciling(machine: &Machine, servers: &[IpAddr]) -> Result<()> {
     let mut idle: Vec<_> = elected(machine).map(|(name, _)| name).collect();
     for server in servers {
         if !idle.is_empty() {
@@ -98,7 +102,7 @@ fn is_healthy(components: &Value, name: &str) -> bool {
 }
 
 /// Waits until each leader renews its Lease. After a restart, a recent renewal may be the old process's.
-pub(super) async fn wait_for_reconciling(machine: &Machine, server: IpAddr) -> Result<()> {
+pub async fn wait_for_reconciling(machine: &Machine, server: IpAddr) -> Result<()> {
     let wait = async |(name, lease): (&str, &str)| {
         let path = format!("{LEASES_PATH}/{lease}");
         let before = machine.get(server, &path).await?;
@@ -128,7 +132,10 @@ mod tests {
         let warnings = serde_json::from_value::<ControlPlane>(json!({"members": members})).unwrap().slowness();
 
         assert_eq!(warnings.len(), 2, "{warnings:?}");
-        assert!(warnings[0].starts_with("m1 and m3 have a slow link") && warnings[1].starts_with("m2 has a slow disk"));
+        assert!(
+            warnings[0].message.starts_with("m1 and m3 have a slow link")
+                && warnings[1].message.starts_with("m2 has a slow disk")
+        );
     }
 
     #[test]

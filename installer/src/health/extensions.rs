@@ -1,56 +1,69 @@
-//! What `xebec status` learns of webhooks and aggregated APIs from an API server.
+//! The webhooks and aggregated APIs, and what stands behind their Services.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::collections::BTreeSet;
 
 use anyhow::Result;
-use kube::Client;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::Value;
-use xebec_installer_core::extensions::{self, Webhook};
+use xebec_installer_core::{
+    extensions::{self, Backend, Backends, ServiceName, Webhook},
+    health::{Finding, servers::Servers},
+};
 
-use crate::machine::Machine;
+use super::api_server::ApiServer;
 
 const WEBHOOK_KINDS: [&str; 2] = ["mutatingwebhookconfiguration", "validatingwebhookconfiguration"];
+/// Services that are read at once.
+const READS_MAX: usize = 8;
 
-pub(super) async fn warnings(machine: &Machine, server: IpAddr) -> Result<Vec<String>> {
-    let client = machine.connection_to(server).await?.client()?;
+pub(super) struct Extensions {
+    webhooks: Vec<Webhook>,
+    api_services: Value,
+    backends: Backends,
+}
 
+pub(super) async fn webhooks(server: &ApiServer) -> Result<Vec<Webhook>> {
     let mut webhooks = Vec::new();
     for kind in WEBHOOK_KINDS {
-        let configurations = get(&client, format!("/apis/admissionregistration.k8s.io/v1/{kind}s")).await?;
+        let configurations = server.get(&format!("/apis/admissionregistration.k8s.io/v1/{kind}s")).await?;
         webhooks.extend(extensions::webhooks(kind, &configurations));
     }
-    let mut by_service = BTreeMap::<_, Vec<&Webhook>>::new();
-    for webhook in &webhooks {
-        by_service.entry((&webhook.namespace, &webhook.service)).or_default().push(webhook);
+    Ok(webhooks)
+}
+
+impl Extensions {
+    pub async fn read(server: &ApiServer) -> Result<Self> {
+        let (webhooks, api_services) =
+            tokio::try_join!(webhooks(server), server.get("/apis/apiregistration.k8s.io/v1/apiservices"))?;
+
+        let of_webhooks = webhooks.iter().filter_map(|webhook| webhook.service.clone());
+        let services: BTreeSet<_> = of_webhooks.chain(extensions::services_of_failed_apis(&api_services)).collect();
+        let reads = stream::iter(services).map(async |service| {
+            let backend = backend(server, &service).await?;
+            anyhow::Ok((service, backend))
+        });
+        let backends = reads.buffer_unordered(READS_MAX).try_collect().await?;
+        Ok(Self { webhooks, api_services, backends })
     }
 
-    let mut warnings = Vec::new();
-    for ((namespace, name), users) in by_service {
-        if !has_backend(&client, namespace, name).await? {
-            warnings.push(extensions::of_webhooks_without_backend(&users));
-        }
+    pub fn findings(&self, servers: &Servers) -> Vec<Finding> {
+        let Self { webhooks, api_services, backends } = self;
+        [extensions::of_webhooks(webhooks, backends, servers), extensions::of_api_services(api_services, backends)]
+            .concat()
     }
-
-    let api_services = get(&client, "/apis/apiregistration.k8s.io/v1/apiservices".to_owned()).await?;
-    warnings.extend(extensions::of_api_services(&api_services));
-    Ok(warnings)
 }
 
 /// A webhook's configuration may name anything, and what is no valid name has no Service.
-async fn has_backend(client: &Client, namespace: &str, name: &str) -> Result<bool> {
+async fn backend(server: &ApiServer, ServiceName { namespace, name }: &ServiceName) -> Result<Backend> {
     let is_label = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
     if !is_label(namespace) || !is_label(name) {
-        return Ok(false);
+        return Ok(Backend::default());
     }
 
     let services = format!("/api/v1/namespaces/{namespace}/services?fieldSelector=metadata.name%3D{name}");
     let slices = format!(
         "/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices?labelSelector=kubernetes.io/service-name%3D{name}"
     );
-    let (services, slices) = tokio::try_join!(get(client, services), get(client, slices))?;
-    Ok(extensions::has_backend(&services, &slices))
-}
-
-async fn get(client: &Client, path: String) -> Result<Value> {
-    Ok(client.request(http::Request::get(path).body(Vec::new())?).await?)
+    let (services, slices) = tokio::try_join!(server.get(&services), server.get(&slices))?;
+    Ok(extensions::backend(&services, &slices))
 }

@@ -1,34 +1,81 @@
-//! What `xebec status` learns of the nodes from an API server.
+//! What the Nodes say: whether they are ready, and what their agents' self-checks have found.
 
-use std::net::IpAddr;
+use std::collections::BTreeMap;
 
 use anyhow::Result;
 use futures::future::try_join_all;
-use k8s_openapi::api::core::v1::{Node, Pod};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod};
 use kube::{Api, Client, ResourceExt as _, api::ListParams};
 use xebec_api::typed::enums::{ConditionStatus, NodeConditionType};
+use xebec_client::cache::LIST_PAGE_OBJECTS;
 use xebec_installer_core::{
-    advice::Advice,
-    node_health::{self, LINES_MAX, UnreadyNode},
+    health::{
+        Finding, LINES_MAX,
+        network::{self, Agent, Failure, Part},
+    },
+    node_health::{self, UnreadyNode},
 };
+use xebec_node_core::self_check;
 
-use crate::machine::Machine;
+/// More than an agent reports. The annotation is whatever the node has written.
+const FAILURES_MAX: usize = 16;
 
-pub(super) async fn advice(machine: &Machine, server: IpAddr) -> Result<Advice> {
-    let client = machine.connection_to(server).await?.client()?;
-    let nodes = Api::<Node>::all(client.clone()).list(&ListParams::default()).await?.items;
+pub(super) async fn findings(client: &Client) -> Result<Vec<Finding>> {
+    let mut total = 0;
+    let mut unready_nodes = Vec::new();
+    let mut agents = BTreeMap::new();
 
-    let mut unready: Vec<_> = nodes.iter().filter_map(unready).collect();
-    let silent = unready.iter_mut().take(LINES_MAX).filter(|node| node.message.is_none());
-    try_join_all(silent.map(|node| add_stateful_pods(&client, node))).await?;
+    // In pages, since a master's supervisor does this too, and keeps little of each Node.
+    let mut params = ListParams::default().limit(LIST_PAGE_OBJECTS);
+    loop {
+        let page = Api::<Node>::all(client.clone()).list(&params).await?;
+        total += page.items.len();
+        unready_nodes.extend(page.iter().filter_map(unready));
+        agents.extend(page.iter().filter_map(|node| Some((node.name_any(), agent(node)?))));
 
-    Ok(node_health::advise(nodes.len(), &unready))
+        params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+        if params.continue_token.is_none() {
+            break;
+        }
+    }
+
+    let silent = unready_nodes.iter_mut().take(LINES_MAX).filter(|node| node.message.is_none());
+    try_join_all(silent.map(|node| add_stateful_pods(client, node))).await?;
+
+    Ok([node_health::findings(total, &unready_nodes), network::findings(&agents, Timestamp::now())].concat())
+}
+
+fn ready_condition(node: &Node) -> Option<&NodeCondition> {
+    node.status.as_ref()?.conditions.iter().flatten().find(|condition| NodeConditionType::Ready.is(&condition.type_))
+}
+
+/// `None` for a node that is not ready, whose report may be old, and for one that publishes none.
+fn agent(node: &Node) -> Option<Agent> {
+    let ready = ready_condition(node).filter(|ready| ConditionStatus::True.is(&ready.status))?;
+    let report: self_check::Report = serde_json::from_str(node.annotations().get(self_check::ANNOTATION)?).ok()?;
+
+    let failure = |self_check::Failure { part, since, error }| {
+        let part = match part {
+            self_check::Part::ServiceRules => Part::ServiceRules,
+            self_check::Part::NetworkPolicies => Part::NetworkPolicies,
+            self_check::Part::Dns => Part::Dns,
+            self_check::Part::Forwarding => Part::Forwarding,
+            self_check::Part::Peer(name) => Part::Peer(name),
+            self_check::Part::LargePackets(name) => Part::LargePackets(name),
+        };
+        Failure { part, since, error }
+    };
+    Some(Agent {
+        ready_since: ready.last_transition_time.as_ref().map(|time| time.0),
+        responds_to_probes: report.responds_to_probes,
+        failures: report.failures.into_iter().take(FAILURES_MAX).map(failure).collect(),
+    })
 }
 
 /// A Node without the condition has just been created, and gets it within a minute.
 fn unready(node: &Node) -> Option<UnreadyNode> {
-    let mut conditions = node.status.as_ref()?.conditions.iter().flatten();
-    let ready = conditions.find(|condition| NodeConditionType::Ready.is(&condition.type_))?;
+    let ready = ready_condition(node)?;
     if ConditionStatus::True.is(&ready.status) {
         return None;
     }
@@ -36,9 +83,7 @@ fn unready(node: &Node) -> Option<UnreadyNode> {
     Some(UnreadyNode {
         name: node.name_any(),
         since: ready.last_transition_time.as_ref().map(|time| time.0),
-        message: ConditionStatus::False
-            .is(&ready.status)
-            .then(|| ready.message.clone().unwrap_or_default().escape_debug().to_string()),
+        message: ConditionStatus::False.is(&ready.status).then(|| ready.message.clone().unwrap_or_default()),
         stateful_pods: Vec::new(),
     })
 }
@@ -58,4 +103,27 @@ fn is_stateful(pod: &Pod) -> bool {
     let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     pod.owner_references().iter().any(|owner| owner.kind == "StatefulSet")
         || volumes.any(|volume| volume.persistent_volume_claim.is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn node(ready: &str, report: Option<&str>) -> Node {
+        let annotations = report.map(|report| json!({self_check::ANNOTATION: report}));
+        let status = json!({"conditions": [{"type": "Ready", "status": ready}]});
+        serde_json::from_value(json!({"metadata": {"annotations": annotations}, "status": status})).unwrap()
+    }
+
+    #[test]
+    fn only_a_ready_node_with_a_readable_report_is_evidence() {
+        let report = r#"{"respondsToProbes":true,"failures":[{"part":{"peer":"n2"},"since":"2027-01-01T00:00:00Z","error":""}]}"#;
+
+        assert_eq!(agent(&node("True", Some(report))).unwrap().failures[0].part, Part::Peer("n2".into()));
+        for silent in [node("Unknown", Some(report)), node("True", None), node("True", Some("{"))] {
+            assert!(agent(&silent).is_none());
+        }
+    }
 }

@@ -7,7 +7,10 @@ use std::path::Path;
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
-use xebec_installer_core::config_rollout::{Base, Failure};
+use xebec_installer_core::{
+    config_rollout::{Base, Failure},
+    health::Health,
+};
 
 use super::{LAST_GOOD_FILE, config, config_file::read_text, named_files::NamedFiles};
 use crate::files;
@@ -33,6 +36,9 @@ struct Trial {
     digest: String,
     starts: u32,
     last_good: LastGood,
+    /// The cluster's health before the restart, as JSON: the trial must go on in a release that cannot read it.
+    #[serde(default)]
+    before: serde_json::Value,
 }
 
 pub fn base(dir: &Path) -> Result<Base> {
@@ -57,7 +63,19 @@ pub fn is_in_progress(dir: &Path) -> bool {
 }
 
 pub fn begin(dir: &Path, digest: String, last_good: LastGood) -> Result<()> {
-    files::write_json(&dir.join(TRIAL_FILE), &Trial { digest, starts: 0, last_good })
+    files::write_json(&dir.join(TRIAL_FILE), &Trial { digest, starts: 0, last_good, before: serde_json::Value::Null })
+}
+
+/// Notes what the trial in progress is compared with.
+pub fn set_health_before(dir: &Path, health: &Health) -> Result<()> {
+    let Some(trial) = files::read_json::<Trial>(&dir.join(TRIAL_FILE))? else { return Ok(()) };
+    files::write_json(&dir.join(TRIAL_FILE), &Trial { before: serde_json::to_value(health)?, ..trial })
+}
+
+/// `None` if an earlier release has begun the trial.
+pub fn health_before(dir: &Path) -> Result<Option<Health>> {
+    let trial: Option<Trial> = files::read_json(&dir.join(TRIAL_FILE))?;
+    Ok(trial.and_then(|trial| serde_json::from_value(trial.before).ok()))
 }
 
 /// Whether falling back would leave this file, in base64, as it is.
@@ -136,6 +154,8 @@ pub fn recover_lost_file(dir: &Path) -> Result<()> {
 mod tests {
     use std::fs;
 
+    use xebec_installer_core::health::{Check, Finding};
+
     use super::*;
 
     fn text(dir: &Path) -> String {
@@ -163,6 +183,21 @@ mod tests {
         assert_eq!(base(dir).unwrap(), Base::Revision("a".into()));
         assert_eq!(failure(dir).unwrap().unwrap().digest, "b");
         assert!(!fall_back(dir, "a later failure").unwrap());
+    }
+
+    #[test]
+    fn the_health_before_a_trial_outlasts_the_restart() {
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = temporary.path();
+        let last_good = LastGood { text: String::new(), files: NamedFiles([].into()), base: Base::First };
+        begin(dir, "b".into(), last_good).unwrap();
+        assert_eq!(health_before(dir).unwrap(), None);
+
+        let health = Health::new(vec![Finding::warning(Check::Nodes, "silent").of("n1")], [Check::Tokens].into());
+        set_health_before(dir, &health).unwrap();
+        before_master_start(dir).unwrap();
+
+        assert_eq!(health_before(dir).unwrap(), Some(health));
     }
 
     #[test]

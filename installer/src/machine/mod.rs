@@ -64,6 +64,10 @@ pub(crate) const SYNCED_MANIFESTS_FILE: &str = "manifests-synced.json";
 pub(crate) const ALLOW_UPGRADES_FILE: &str = "allow-upgrades";
 /// While this file exists, the master is a copy of a cluster, and writes no backups (ADR 181).
 pub(crate) const TEST_COPY_FILE: &str = "test-copy";
+/// In a master's data directory: the token with which it checks that earlier ones are accepted.
+pub(crate) const PROBE_TOKEN_FILE: &str = "probe-token.json";
+/// In the same: the key that the newest archive lacks, if it does.
+pub(crate) const MISSING_KEY_FILE: &str = "backup-missing-key";
 const MASTER_DIR: &str = "master";
 
 /// What `init`, `join` or `restore` decided for this machine. It has no `Debug`: it holds a token.
@@ -203,6 +207,9 @@ impl Machine {
             [SETTINGS_FILE, MEMBERS_FILE, LAST_GOOD_FILE, SYNCED_MANIFESTS_FILE].into_iter().chain(config_trial::FILES)
         {
             files::remove_file(&self.dir.join(name))?;
+        }
+        for name in [PROBE_TOKEN_FILE, MISSING_KEY_FILE] {
+            files::remove_file(&self.master_dir().join(name))?;
         }
         Ok(())
     }

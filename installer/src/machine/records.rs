@@ -29,6 +29,8 @@ pub const MANIFEST_JOBS_PREFIX: &str = "/xebec/manifest-jobs/";
 pub const PREPARED_TOKENS_KEY: &str = "/xebec/prepared-tokens";
 /// The members from before the last restore; bound to a lease.
 pub const FORMER_MASTERS_KEY: &str = "/xebec/former-masters";
+/// The latest [`Record`](xebec_installer_core::health::Record) of the cluster's health.
+pub const HEALTH_KEY: &str = "/xebec/health";
 /// Written by `xebec status`, to see that the store takes writes.
 pub const WRITE_PROBE_KEY: &str = "/xebec/write-probe";
 

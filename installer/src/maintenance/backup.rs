@@ -14,6 +14,7 @@ use crate::{
         self, Kind,
         bucket::Bucket,
         directory::{Archive, Directory},
+        missing_keys,
     },
     machine::Machine,
 };
@@ -57,7 +58,7 @@ pub(super) async fn on_schedule(state: &State) -> Result<()> {
         }
         // A listing costs nothing, so the return of a mount is noticed at once.
         pause = if error.is_some() && is_listed { RETRY_PAUSE_MAX.min(pause * 2) } else { CHECK_INTERVAL };
-        state.report().backup_error = error;
+        state.report().backup_error = error.or_else(|| Some(missing_keys::check_newest(machine).err()?.to_string()));
         tokio::time::sleep(pause).await;
     }
 }

@@ -2,7 +2,8 @@
 //! trial, records an edit that has passed, and publishes what it runs. [`Follower`] takes the revisions of other masters.
 //!
 //! A master that restarts itself into changed files is on trial. It passes when it is ready, no child keeps restarting,
-//! the store takes its write, and it can read all Secrets. If it has not passed within `TRIAL_MAX`, it restarts into its last good files. There is
+//! the store takes its write, and it can read all Secrets. If that does not hold within `TRIAL_MAX`, or if the cluster's
+//! [health](crate::health) then stays worse than before the restart, it restarts into its last good files. There is
 //! no such fallback once it has served with a changed encryption configuration, since Secrets may need the new key.
 //!
 //! An edit becomes the cluster's revision only after the trial, and only while its master is healthy. A master that
@@ -26,11 +27,14 @@ use xebec_installer_core::{
     config_revisions::{History, SharedConfig},
     config_rollout::{self, Action, Base, MasterConfig, Masters},
     encryption::KeyLoss,
+    health::{Comparison, Finding},
+    survey::Member,
 };
 use xebec_machine::supervision;
 
 use super::{State, config_watch};
 use crate::{
+    health,
     machine::{
         Machine,
         config_trial::{self, LastGood},
@@ -41,6 +45,7 @@ use crate::{
         records::{SHARED_CONFIG_PREFIX, WRITE_PROBE_KEY},
         shared_config::{self, Record, Revisions},
         store_client::StoreClient,
+        survey,
     },
     wait::{retry, within},
 };
@@ -113,8 +118,12 @@ async fn judge_trial(state: &State) -> Result<()> {
             keep_new_encryption_keys(state)?;
             check_healthy(&state.machine).await
         });
-        if let Err(error) = judged.await
-            && config_trial::fall_back(dir, &format!("it was not healthy within {} s: {error:#}", TRIAL_MAX.as_secs()))?
+        let passed = match judged.await {
+            Ok(()) => compare_with_before(&state.machine).await,
+            Err(error) => Err(error.context(format!("it was not healthy within {} s", TRIAL_MAX.as_secs()))),
+        };
+        if let Err(error) = passed
+            && config_trial::fall_back(dir, &format!("{error:#}"))?
         {
             return Ok(());
         }
@@ -125,6 +134,18 @@ async fn judge_trial(state: &State) -> Result<()> {
         state.running.is_on_trial.store(false, Ordering::Relaxed);
     }
     std::future::pending().await
+}
+
+/// Another master's failure is excused: this one's configuration is not its cause, and a restart beside it could cost the quorum.
+async fn compare_with_before(machine: &Machine) -> Result<()> {
+    let Some(before) = config_trial::health_before(&machine.dir)? else { return Ok(()) };
+    let mut others: Vec<_> = survey::last_known_members(machine).iter().map(Member::label).collect();
+    others.retain(|name| *name != machine.installation.name);
+
+    health::wait_for_heartbeats(machine).await;
+    let log =
+        |finding: &Finding| tracing::warn!(finding = finding.message, "the cluster is worse than before the trial");
+    health::require_no_worse(machine, Comparison { before: &before, excused: &others }, log).await.map(drop)
 }
 
 /// A master that serves may have written Secrets with a new key. From then on only a checked restart may take that key away.
@@ -334,7 +355,7 @@ impl Follower {
 }
 
 /// Before the master restarts itself, for whatever reason.
-pub(super) fn begin_trial_if_changed(state: &State) -> Result<()> {
+pub(super) async fn begin_trial_if_changed(state: &State) -> Result<()> {
     let next = Machine::load(&state.machine.dir)?;
     let shared = shared_config::read(&next);
     if shared == state.running.shared && next.config == state.machine.config {
@@ -342,5 +363,8 @@ pub(super) fn begin_trial_if_changed(state: &State) -> Result<()> {
     }
 
     config_trial::forget_failure(&next.dir)?;
-    config_trial::begin(&next.dir, shared_config::digest(&shared, &state.keys), state.running.last_good().clone())
+    let before = health::examine(&state.machine).await;
+    let last_good = state.running.last_good().clone();
+    config_trial::begin(&next.dir, shared_config::digest(&shared, &state.keys), last_good)?;
+    config_trial::set_health_before(&next.dir, &before)
 }

@@ -1,4 +1,4 @@
-//! What an installed master does beside running its components: it reports its state, checks its configuration, renews its
+//! What an installed master does beside running its components: it reports its state and the cluster's health, checks its configuration, renews its
 //! certificates, follows rotations and upgrades, takes backups, admits joining masters, approves its own node's serving
 //! certificate, applies manifests, and holds the virtual IP.
 //!
@@ -7,6 +7,7 @@
 mod backup;
 mod config_rollout;
 mod config_watch;
+mod health_record;
 pub(crate) mod join_server;
 mod local_node;
 mod local_records;

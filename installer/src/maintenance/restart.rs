@@ -106,7 +106,7 @@ async fn check(state: &State, store: &StoreClient, follower: &mut Follower) -> R
         None => keys.renew(machine)?,
     }
     if !state.running.is_on_trial() {
-        config_rollout::begin_trial_if_changed(state)?;
+        config_rollout::begin_trial_if_changed(state).await?;
     }
 
     let cause = match pending {

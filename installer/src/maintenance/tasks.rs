@@ -22,7 +22,7 @@ use xebec_installer_core::{
 use super::{
     backup,
     config_rollout::{self, RunningConfig},
-    config_watch, join_server, local_node, local_records, manifests, report, restart, virtual_ip,
+    config_watch, health_record, join_server, local_node, local_records, manifests, report, restart, virtual_ip,
 };
 use crate::machine::{Machine, config, config_check, config_file, keys::Keys, shared_config};
 
@@ -136,6 +136,7 @@ impl Maintenance {
                 virtual_ip::run(state, &address_stop).await
             })?,
             self.spawn("report", &tasks_stop, report::publish)?,
+            self.spawn("health", &tasks_stop, health_record::keep)?,
             self.spawn("local-records", &tasks_stop, local_records::keep)?,
             self.spawn("config-watch", &tasks_stop, config_watch::run)?,
             self.spawn("shared-config", &tasks_stop, config_rollout::run)?,

@@ -1,0 +1,22 @@
+//! The one list of what must work in a cluster (ADR 195).
+//!
+//! Each [`Check`] is an entry of the list. [`advice`](crate::advice), [`node_health`](crate::node_health),
+//! [`extensions`](crate::extensions) and the modules here turn evidence into [`Finding`]s, and [`Health`] orders those by cause.
+//! `xebec status`, the dashboard and the metrics show it, and a [`Comparison`] judges a change by it.
+//!
+//! A finding needs evidence of a failure. A master or node of an earlier release, which publishes none, causes no finding.
+
+mod check;
+mod comparison;
+pub(crate) mod finding;
+mod list;
+pub mod network;
+mod record;
+pub mod servers;
+pub mod workloads;
+
+pub use check::Check;
+pub use comparison::{Comparison, Verdict, WORSE_MAX};
+pub use finding::{Finding, LINES_MAX, Severity};
+pub use list::{Health, State};
+pub use record::Record;

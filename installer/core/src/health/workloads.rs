@@ -1,0 +1,270 @@
+//! What follows from objects that wait: for the scheduler, for a controller, or because a quota or a webhook denies their pods.
+//!
+//! A user sees the denial of a request. Nobody sees that of a controller's, but in an Event.
+
+use std::collections::BTreeMap;
+
+use jiff::{SignedDuration, Timestamp};
+use serde_json::Value;
+
+use super::{
+    Check, Finding,
+    finding::{bounded, printable},
+};
+use crate::{extensions::items, names::listed};
+
+/// Time in which a new object has been looked at, also behind a backlog or a failover.
+const FIRST_LOOK_MAX: SignedDuration = SignedDuration::from_secs(60);
+/// A controller retries a denied pod at least this often, so an older Event is of a denial that has ended.
+const RETRY_MAX: SignedDuration = SignedDuration::from_secs(20 * 60);
+
+/// The creation of a pod that admission has denied to a controller.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Denial {
+    /// The API path of the pod's owner.
+    pub owner_path: String,
+    /// `KIND NAMESPACE/NAME`
+    owner: String,
+    by: Denier,
+    since: Option<Timestamp>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Denier {
+    Quota { namespace: String, name: String },
+    Webhook(String),
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn time(value: &Value) -> Option<Timestamp> {
+    value.as_str()?.parse().ok()
+}
+
+/// For a list of pods without a node. The scheduler gives each that it has tried the condition `PodScheduled`.
+pub fn of_pending_pods(pods: &Value, now: Timestamp) -> Option<Finding> {
+    let is_untried = |pod: &&Value| {
+        let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
+        pod["spec"]["schedulerName"] == "default-scheduler"
+            && !conditions.any(|condition| condition["type"] == "PodScheduled")
+    };
+    let (pod, since) = longest_waiting(items(pods).filter(is_untried), now)?;
+
+    let message = format!(
+        "The scheduler has not tried the pod {pod} since {since:.0}: check args.scheduler, and run `journalctl -u xebec-master` on the \
+         master that leads it."
+    );
+    Some(Finding::warning(Check::ControlLoops, message).of("scheduler").since(Some(since)))
+}
+
+/// For a list of Deployments. Their controller gives each that it has seen an `observedGeneration`.
+pub fn of_deployments(deployments: &Value, now: Timestamp) -> Option<Finding> {
+    let is_unseen = |deployment: &&Value| deployment["status"]["observedGeneration"].is_null();
+    let (deployment, since) = longest_waiting(items(deployments).filter(is_unseen), now)?;
+
+    let message = format!(
+        "The controllers have not acted on the Deployment {deployment} since {since:.0}: check its Events and args.controllers, and run \
+         `journalctl -u xebec-master` on the master that leads them."
+    );
+    Some(Finding::warning(Check::ControlLoops, message).of("controllers").since(Some(since)))
+}
+
+/// The name and creation time of the oldest, if that has waited too long.
+fn longest_waiting<'a>(objects: impl Iterator<Item = &'a Value>, now: Timestamp) -> Option<(String, Timestamp)> {
+    let alive = objects.map(|object| &object["metadata"]).filter(|metadata| metadata["deletionTimestamp"].is_null());
+    let dated = alive.filter_map(|metadata| Some((metadata, time(&metadata["creationTimestamp"])?)));
+    let (metadata, created) = dated.min_by_key(|(_, created)| *created)?;
+
+    let name = format!("{}/{}", text(&metadata["namespace"]), text(&metadata["name"]));
+    (now.duration_since(created) > FIRST_LOOK_MAX).then_some((name, created))
+}
+
+/// From a list of Events with the reason `FailedCreate`: for each owner the latest, if that is a recent denial by one of the
+/// `quotas`, which is a list too, or by one of the `webhooks`.
+pub fn denials(events: &Value, quotas: &Value, webhooks: &[&str], now: Timestamp) -> Vec<Denial> {
+    let last = |event: &Value| time(&event["lastTimestamp"]).or_else(|| time(&event["eventTime"]));
+    let mut recent: Vec<_> =
+        items(events).filter(|event| last(event).is_some_and(|last| now.duration_since(last) < RETRY_MAX)).collect();
+    recent.sort_by_key(|event| last(event));
+
+    let exists = |denier: &Denier| match denier {
+        Denier::Webhook(name) => webhooks.contains(&name.as_str()),
+        Denier::Quota { namespace, name } => items(quotas)
+            .any(|quota| quota["metadata"]["namespace"] == *namespace && quota["metadata"]["name"] == *name),
+    };
+    let by_owner: BTreeMap<_, _> = recent.into_iter().filter_map(|event| Some((owner_path(event)?, event))).collect();
+    by_owner.into_iter().filter_map(|(path, event)| denial(path, event)).filter(|denial| exists(&denial.by)).collect()
+}
+
+/// Whoever may write an Event chooses its object, so only a plain name in the Event's own namespace becomes a path.
+fn owner_path(event: &Value) -> Option<String> {
+    let owner = &event["involvedObject"];
+    let (group, plural) = match text(&owner["kind"]) {
+        "ReplicaSet" => ("apps", "replicasets"),
+        "StatefulSet" => ("apps", "statefulsets"),
+        "DaemonSet" => ("apps", "daemonsets"),
+        "Job" => ("batch", "jobs"),
+        _ => return None,
+    };
+
+    let namespace = text(&event["metadata"]["namespace"]);
+    let name = text(&owner["name"]);
+    let is_plain = name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte));
+    is_plain.then(|| format!("/apis/{group}/v1/namespaces/{namespace}/{plural}/{name}"))
+}
+
+/// The texts are Kubernetes' own, and an Event has nothing else of the denial.
+fn denial(owner_path: String, event: &Value) -> Option<Denial> {
+    let message = text(&event["message"]);
+    let between = |start: &str, end: &str| Some(message.split_once(start)?.1.split_once(end)?.0.to_owned());
+    let namespace = text(&event["metadata"]["namespace"]).to_owned();
+
+    let owner = &event["involvedObject"];
+    let owner = format!("{} {namespace}/{}", text(&owner["kind"]), text(&owner["name"]));
+    let by = match between("admission webhook \"", "\" denied") {
+        Some(webhook) => Denier::Webhook(webhook),
+        None => Denier::Quota {
+            namespace,
+            name: between("exceeded quota: ", ",").or_else(|| between("failed quota: ", ":"))?,
+        },
+    };
+    Some(Denial { owner_path, owner, by, since: time(&event["firstTimestamp"]) })
+}
+
+/// Whether the owner of a [`Denial`] still wants a pod that it does not have.
+pub fn lacks_pods(owner: &Value) -> bool {
+    let status = &owner["status"];
+    let count = |value: &Value| value.as_u64().unwrap_or(0);
+
+    match text(&owner["kind"]) {
+        "DaemonSet" => count(&status["currentNumberScheduled"]) < count(&status["desiredNumberScheduled"]),
+        "Job" => {
+            let mut conditions = status["conditions"].as_array().into_iter().flatten();
+            count(&status["active"]) == 0 && !conditions.any(|condition| condition["status"] == "True")
+        }
+        _ => count(&status["replicas"]) < count(&owner["spec"]["replicas"]),
+    }
+}
+
+/// One finding for each quota and webhook.
+pub fn of_denials(denials: &[Denial]) -> Vec<Finding> {
+    let mut by_denier = BTreeMap::<&Denier, Vec<&Denial>>::new();
+    for denial in denials {
+        by_denier.entry(&denial.by).or_default().push(denial);
+    }
+
+    let finding = |(denier, denials): (&Denier, Vec<&Denial>)| {
+        let owners = listed(denials.iter().map(|denial| &denial.owner));
+        let events = "run `kubectl get events -A --field-selector reason=FailedCreate`";
+        let finding = match denier {
+            Denier::Quota { namespace, name } => {
+                let remedy =
+                    format!("run `kubectl -n {namespace} describe quota {name}`, and raise it or free what it counts");
+                Finding::warning(
+                    Check::Quotas,
+                    format!("The quota {namespace}/{name} denies the pods of {owners}: {remedy}."),
+                )
+                .of(format!("{namespace}/{name}"))
+            }
+            Denier::Webhook(name) => {
+                let message =
+                    format!("The webhook {} denies the pods of {owners}: for its reason, {events}.", printable(name));
+                Finding::warning(Check::Webhooks, message).of(name)
+            }
+        };
+        finding.since(denials.iter().filter_map(|denial| denial.since).min())
+    };
+
+    let (quotas, mut findings): (Vec<_>, Vec<_>) =
+        by_denier.into_iter().map(finding).partition(|finding| finding.check == Check::Quotas);
+    findings.extend(bounded(quotas, |rest| format!("{rest} more quotas deny pods: run `kubectl get quota -A`.")));
+    findings
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const NOW: Timestamp = Timestamp::constant(3600, 0);
+    const EXCEEDED: &str = "Error creating: pods \"a\" is forbidden: exceeded quota: q, requested: pods=1";
+
+    fn ago(seconds: i64) -> String {
+        (NOW - SignedDuration::from_secs(seconds)).to_string()
+    }
+
+    fn metadata(age_seconds: i64) -> Value {
+        json!({"namespace": "shop", "name": "a", "creationTimestamp": ago(age_seconds)})
+    }
+
+    fn event(owner: &str, age_seconds: i64, message: &str) -> Value {
+        let owner = json!({"kind": "ReplicaSet", "name": owner});
+        json!({"metadata": {"namespace": "shop"}, "involvedObject": owner, "lastTimestamp": ago(age_seconds), "message": message})
+    }
+
+    fn denied(events: Value) -> Vec<String> {
+        let quotas = json!({"items": [{"metadata": {"namespace": "shop", "name": "q"}}]});
+        let denials = denials(&json!({"items": events}), &quotas, &["policy.example.com"], NOW);
+        of_denials(&denials).into_iter().map(|finding| finding.message.split(':').next().unwrap().to_owned()).collect()
+    }
+
+    #[test]
+    fn only_an_old_pod_that_the_default_scheduler_never_tried_is_a_finding() {
+        let is_found = |age_seconds, scheduler: &str, conditions: Value| {
+            let pod = json!({"metadata": metadata(age_seconds), "spec": {"schedulerName": scheduler}, "status": {"conditions": conditions}});
+            of_pending_pods(&json!({"items": [pod]}), NOW).is_some()
+        };
+
+        assert!(is_found(61, "default-scheduler", json!([])));
+        assert!(!is_found(59, "default-scheduler", json!([])));
+        assert!(!is_found(61, "another", json!([])));
+        assert!(!is_found(61, "default-scheduler", json!([{"type": "PodScheduled", "status": "False"}])));
+    }
+
+    #[test]
+    fn a_deployment_that_no_controller_has_seen_is_named() {
+        let found =
+            |status: Value| of_deployments(&json!({"items": [{"metadata": metadata(61), "status": status}]}), NOW);
+
+        assert!(found(json!({})).unwrap().message.contains("the Deployment shop/a since 1970-01-01T00:58:59Z"));
+        assert_eq!(found(json!({"observedGeneration": 1})), None);
+    }
+
+    #[test]
+    fn a_quota_and_a_webhook_are_named_with_the_owners_that_they_block() {
+        let by_webhook = "Error creating: admission webhook \"policy.example.com\" denied the request: no";
+
+        assert_eq!(
+            denied(json!([event("a", 5, EXCEEDED), event("b", 5, EXCEEDED), event("c", 5, by_webhook)])),
+            [
+                "The webhook policy.example.com denies the pods of ReplicaSet shop/c",
+                "The quota shop/q denies the pods of ReplicaSet shop/a, ReplicaSet shop/b"
+            ]
+        );
+    }
+
+    #[test]
+    fn a_denial_that_is_old_superseded_forged_or_by_a_deleted_quota_does_not_count() {
+        let events = json!([
+            event("old", 1300, EXCEEDED),
+            event("superseded", 5, "Error creating: serviceaccount not found"),
+            event("superseded", 50, EXCEEDED),
+            event("../../secrets", 5, EXCEEDED),
+            event("deleted", 5, "exceeded quota: gone, requested: pods=1"),
+        ]);
+        assert_eq!(denied(events), [""; 0]);
+    }
+
+    #[test]
+    fn an_owner_that_has_its_pods_or_has_finished_is_not_blocked() {
+        let set = |replicas| json!({"kind": "StatefulSet", "spec": {"replicas": 2}, "status": {"replicas": replicas}});
+        let job = |conditions| json!({"kind": "Job", "status": {"conditions": conditions}});
+
+        assert!(lacks_pods(&set(1)) && !lacks_pods(&set(2)));
+        assert!(lacks_pods(&job(json!([]))) && !lacks_pods(&job(json!([{"type": "Complete", "status": "True"}]))));
+    }
+}

@@ -1,0 +1,42 @@
+//! One API server, with one connection for all its probes.
+
+use std::net::IpAddr;
+
+use anyhow::{Result, anyhow};
+use http::{Request, header::CONTENT_TYPE};
+use serde_json::Value;
+
+use crate::machine::Machine;
+
+pub(super) struct ApiServer {
+    pub client: kube::Client,
+}
+
+impl ApiServer {
+    pub async fn at(machine: &Machine, address: IpAddr) -> Result<Self> {
+        Ok(Self { client: machine.connection_to(address).await?.client()? })
+    }
+
+    /// Null if there is no such object, or no such path in the server's release.
+    pub async fn get(&self, path: &str) -> Result<Value> {
+        self.send(Request::get(path).body(Vec::new())?).await
+    }
+
+    pub async fn post(&self, path: &str, body: &Value) -> Result<Value> {
+        self.send(Request::post(path).header(CONTENT_TYPE, "application/json").body(serde_json::to_vec(body)?)?).await
+    }
+
+    /// The name of any Node.
+    pub async fn some_node(&self) -> Result<Option<String>> {
+        let nodes = self.get("/api/v1/nodes?limit=1").await?;
+        Ok(nodes["items"][0]["metadata"]["name"].as_str().map(str::to_owned))
+    }
+
+    async fn send(&self, request: Request<Vec<u8>>) -> Result<Value> {
+        match self.client.request(request).await {
+            Err(kube::Error::Api(status)) if status.code == 404 => Ok(Value::Null),
+            Err(kube::Error::Api(status)) => Err(anyhow!("{}", status.message)),
+            response => Ok(response?),
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! The objects that wait. Each list is one page, so a large cluster is judged by a sample.
+
+use anyhow::Result;
+use futures::future::try_join_all;
+use jiff::Timestamp;
+use xebec_installer_core::health::{Finding, workloads};
+
+use super::{api_server::ApiServer, extensions};
+
+const PENDING_PODS_PATH: &str = "/api/v1/pods?limit=100&fieldSelector=spec.nodeName%3D,status.phase%3DPending";
+const DEPLOYMENTS_PATH: &str = "/apis/apps/v1/deployments?limit=200";
+const QUOTAS_PATH: &str = "/api/v1/resourcequotas?limit=2000";
+const FAILED_CREATIONS_PATH: &str = "/api/v1/events?limit=500&fieldSelector=reason%3DFailedCreate";
+/// Denials whose owners are read.
+const OWNERS_MAX: usize = 30;
+
+/// What the scheduler or the controllers have not looked at.
+pub(super) async fn unattended(server: &ApiServer) -> Result<Vec<Finding>> {
+    let (pods, deployments) = tokio::try_join!(server.get(PENDING_PODS_PATH), server.get(DEPLOYMENTS_PATH))?;
+
+    let now = Timestamp::now();
+    Ok(workloads::of_pending_pods(&pods, now).into_iter().chain(workloads::of_deployments(&deployments, now)).collect())
+}
+
+/// The quotas and webhooks that deny controllers their pods.
+pub(super) async fn denied(server: &ApiServer) -> Result<Vec<Finding>> {
+    let (quotas, webhooks) = tokio::try_join!(server.get(QUOTAS_PATH), extensions::webhooks(server))?;
+    // A list of Events makes the API server cache them all.
+    if quotas["items"][0].is_null() && webhooks.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let names: Vec<_> = webhooks.iter().map(|webhook| webhook.name.as_str()).collect();
+    let denials = workloads::denials(&server.get(FAILED_CREATIONS_PATH).await?, &quotas, &names, Timestamp::now());
+    let owners = try_join_all(denials.iter().take(OWNERS_MAX).map(|denial| server.get(&denial.owner_path))).await?;
+
+    let lasting = denials.iter().zip(owners).filter(|(_, owner)| workloads::lacks_pods(owner));
+    Ok(workloads::of_denials(&lasting.map(|(denial, _)| denial.clone()).collect::<Vec<_>>()))
+}
