@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use serde::Deserialize;
 
-use super::health::{Health, State};
+use super::{
+    findings::Record,
+    health::{Health, State},
+};
 
 /// Certificates are renewed with 121 days left, so less than this means that renewal is failing, or that a CA is ending.
 const CERTIFICATE_WARNING_SECONDS: i64 = 90 * 24 * 3600;
@@ -28,6 +31,9 @@ pub struct Status {
     pub leaders: BTreeMap<String, String>,
     /// Those of the API server that responded.
     pub certificates: Vec<Certificate>,
+    /// Absent unless the masters are installed, and of release 0.5 or later.
+    #[serde(default)]
+    pub health: Option<Record>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -204,8 +210,10 @@ impl Status {
             Some(state.because(format!("on {}; run `xebec certs check`", expires.strftime("%Y-%m-%d"))))
         };
 
+        // The record has what the masters report. Their state is shown as it is now, since the record may be half a minute behind.
+        let has_record = self.health.as_ref().is_some_and(|record| record.is_current(now));
         for member in &self.members {
-            let report = member.report.clone().unwrap_or_default();
+            let report = member.report.clone().filter(|_| !has_record).unwrap_or_default();
             let failed = |word: &str, error: Option<String>| Some(State::new(Health::Warning, word).because(error?));
             let states = [
                 Some(self.member_state(member)),
@@ -219,6 +227,7 @@ impl Status {
 
         problems.extend(self.certificates.iter().filter_map(|one| Some((one.name.clone(), expiry(one.expires)?))));
         problems.retain(|(_, state)| state.health.needs_attention());
+        problems.extend(self.health.iter().flat_map(|record| record.problems(now)));
         problems
     }
 

@@ -5,6 +5,7 @@ pub mod discovery;
 pub mod drain;
 pub mod escape_limits;
 pub mod event;
+pub mod findings;
 pub mod health;
 pub mod log;
 pub mod node;

@@ -109,7 +109,9 @@ fn problems(
     let masters = control_plane.into_iter().flat_map(|status| status.problems(view.now));
     let masters =
         masters.map(|(name, state)| Item { kind: String::new(), name, url: "/control-plane".to_owned(), state });
-    let nodes = nodes.into_iter().flat_map(Collection::iter);
+    let record = control_plane.and_then(|status| status.health.as_ref());
+    let is_named = |node: &Value| record.is_some_and(|record| record.names_node(meta::name(node), view.now));
+    let nodes = nodes.into_iter().flat_map(Collection::iter).filter(|node| !is_named(node));
     let nodes = nodes.map(|node| Item::new("Node", &ObjectRef::new("nodes", "", meta::name(node)), node::state(node)));
     let pods = workloads.pods.iter().filter(|pod| pod.health(view.now).needs_attention());
     let pods =
