@@ -3,7 +3,10 @@
 use std::net::IpAddr;
 
 use anyhow::{Result, anyhow};
-use http::{Request, header::CONTENT_TYPE};
+use http::{
+    Request,
+    header::{ACCEPT, CONTENT_TYPE},
+};
 use serde_json::Value;
 
 use crate::machine::Machine;
@@ -20,6 +23,12 @@ impl ApiServer {
     /// Null if there is no such object, or no such path in the server's release.
     pub async fn get(&self, path: &str) -> Result<Value> {
         self.send(Request::get(path).body(Vec::new())?).await
+    }
+
+    /// A list whose items have only their metadata.
+    pub async fn get_metadata(&self, path: &str) -> Result<Value> {
+        let accept = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
+        self.send(Request::get(path).header(ACCEPT, accept).body(Vec::new())?).await
     }
 
     pub async fn post(&self, path: &str, body: &Value) -> Result<Value> {

@@ -258,7 +258,7 @@ impl Evidence {
 
         // Without a leader, objects wait as a matter of course.
         let of_loops = match reads.reconciling {
-            Ok(()) => self.read("Waiting pods and Deployments", &[Check::ControlLoops], reads.unattended),
+            Ok(()) => self.read("New objects", &[Check::ControlLoops], reads.unattended),
             Err(error) => {
                 let message = format!("Nothing reconciles ({}): read the masters' logs.", one_line(&error));
                 Some(vec![Finding::failure(Check::ControlLoops, message)])
@@ -299,7 +299,7 @@ async fn read_cluster(machine: &Machine, members: &[&Member], deadline: Deadline
     let (control_plane, reconciling, unattended, nodes, extensions, denied) = tokio::join!(
         deadline.limit(ControlPlane::read(machine, address)),
         deadline.limit(retry(FAILOVER_MAX, reconciles)),
-        deadline.limit(workloads::unattended(server)),
+        deadline.limit(workloads::unattended(machine, server)),
         deadline.limit(nodes::findings(&server.client)),
         deadline.limit(Extensions::read(server)),
         deadline.limit(workloads::denied(server)),

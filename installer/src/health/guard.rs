@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, anyhow, bail};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{Api, ResourceExt as _, api::ListParams};
@@ -54,7 +54,7 @@ impl<'a> Guard<'a> {
         let say =
             |finding: &Finding| eprintln!("waiting, for up to {} s, for this to pass: {finding}", WORSE_MAX.as_secs());
         let after = require_no_worse(self.machine, Comparison { before: &before, excused: &[] }, say).await;
-        self.before = Some(after.with_context(|| format!("stopped; {}", self.way_back))?);
+        self.before = Some(after.map_err(|worse| anyhow!("stopped: {worse}.\nnote: {}", self.way_back))?);
         Ok(())
     }
 }
@@ -80,7 +80,12 @@ pub async fn require_no_worse(
             }
             Verdict::Stop(worse) => {
                 let lines: Vec<_> = worse.iter().map(|finding| finding.message.as_str()).collect();
-                bail!("the cluster has been worse than before for {} s: {}", WORSE_MAX.as_secs(), lines.join(" "));
+                let text = lines.join(" ");
+                bail!(
+                    "the cluster has been worse than before for {} s: {}",
+                    WORSE_MAX.as_secs(),
+                    text.trim_end_matches('.')
+                );
             }
         }
         sleep(POLL).await;

@@ -3,23 +3,45 @@
 use anyhow::Result;
 use futures::future::try_join_all;
 use jiff::Timestamp;
+use xebec_api::typed::network_policy;
 use xebec_installer_core::health::{Finding, workloads};
 
 use super::{api_server::ApiServer, extensions};
+use crate::machine::Machine;
 
 const PENDING_PODS_PATH: &str = "/api/v1/pods?limit=100&fieldSelector=spec.nodeName%3D,status.phase%3DPending";
 const DEPLOYMENTS_PATH: &str = "/apis/apps/v1/deployments?limit=200";
+const POLICIES_PATH: &str = "/apis/networking.k8s.io/v1/networkpolicies?limit=500";
 const QUOTAS_PATH: &str = "/api/v1/resourcequotas?limit=2000";
 const FAILED_CREATIONS_PATH: &str = "/api/v1/events?limit=500&fieldSelector=reason%3DFailedCreate";
 /// Denials whose owners are read.
 const OWNERS_MAX: usize = 30;
 
 /// What the scheduler or the controllers have not looked at.
-pub(super) async fn unattended(server: &ApiServer) -> Result<Vec<Finding>> {
-    let (pods, deployments) = tokio::try_join!(server.get(PENDING_PODS_PATH), server.get(DEPLOYMENTS_PATH))?;
+pub(super) async fn unattended(machine: &Machine, server: &ApiServer) -> Result<Vec<Finding>> {
+    let (pods, deployments, of_policies) = tokio::try_join!(
+        server.get(PENDING_PODS_PATH),
+        server.get(DEPLOYMENTS_PATH),
+        unresolved_policy(machine, server)
+    )?;
 
     let now = Timestamp::now();
-    Ok(workloads::of_pending_pods(&pods, now).into_iter().chain(workloads::of_deployments(&deployments, now)).collect())
+    let findings = [workloads::of_pending_pods(&pods, now), workloads::of_deployments(&deployments, now), of_policies];
+    Ok(findings.into_iter().flatten().collect())
+}
+
+async fn unresolved_policy(machine: &Machine, server: &ApiServer) -> Result<Option<Finding>> {
+    // Another CNI plugin may enforce them.
+    if machine.config.args.controllers.iter().any(|flag| flag.contains("-network-policy-controller")) {
+        return Ok(None);
+    }
+
+    let policies = server.get_metadata(POLICIES_PATH).await?;
+    if policies["items"][0].is_null() {
+        return Ok(None);
+    }
+    let resolved = server.get_metadata(&format!("/api/v1/namespaces/{}/configmaps", network_policy::NAMESPACE)).await?;
+    Ok(workloads::of_network_policies(&policies, &resolved, Timestamp::now()))
 }
 
 /// The quotas and webhooks that deny controllers their pods.

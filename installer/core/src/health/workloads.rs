@@ -2,7 +2,7 @@
 //!
 //! A user sees the denial of a request. Nobody sees that of a controller's, but in an Event.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
@@ -26,7 +26,6 @@ pub struct Denial {
     /// `KIND NAMESPACE/NAME`
     owner: String,
     by: Denier,
-    since: Option<Timestamp>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,6 +68,19 @@ pub fn of_deployments(deployments: &Value, now: Timestamp) -> Option<Finding> {
          `journalctl -u xebec-master` on the master that leads them."
     );
     Some(Finding::warning(Check::ControlLoops, message).of("controllers").since(Some(since)))
+}
+
+/// For lists of NetworkPolicies and of the ConfigMaps that nodes enforce. Each of those is named after its policy's UID.
+pub fn of_network_policies(policies: &Value, resolved: &Value, now: Timestamp) -> Option<Finding> {
+    let uids: BTreeSet<_> = items(resolved).map(|map| text(&map["metadata"]["name"])).collect();
+    let is_unresolved = |policy: &&Value| !uids.contains(text(&policy["metadata"]["uid"]));
+    let (policy, since) = longest_waiting(items(policies).filter(is_unresolved), now)?;
+
+    let message = format!(
+        "The NetworkPolicy {policy} has reached no node since {since:.0}: check args.controllers, and run \
+         `kubectl get events -A --field-selector reason=NetworkPolicyNotInForce`."
+    );
+    Some(Finding::warning(Check::NetworkPolicies, message).of(policy).since(Some(since)))
 }
 
 /// The name and creation time of the oldest, if that has waited too long.
@@ -131,7 +143,7 @@ fn denial(owner_path: String, event: &Value) -> Option<Denial> {
             name: between("exceeded quota: ", ",").or_else(|| between("failed quota: ", ":"))?,
         },
     };
-    Some(Denial { owner_path, owner, by, since: time(&event["firstTimestamp"]) })
+    Some(Denial { owner_path, owner, by })
 }
 
 /// Whether the owner of a [`Denial`] still wants a pod that it does not have.
@@ -159,7 +171,7 @@ pub fn of_denials(denials: &[Denial]) -> Vec<Finding> {
     let finding = |(denier, denials): (&Denier, Vec<&Denial>)| {
         let owners = listed(denials.iter().map(|denial| &denial.owner));
         let events = "run `kubectl get events -A --field-selector reason=FailedCreate`";
-        let finding = match denier {
+        match denier {
             Denier::Quota { namespace, name } => {
                 let remedy =
                     format!("run `kubectl -n {namespace} describe quota {name}`, and raise it or free what it counts");
@@ -174,8 +186,7 @@ pub fn of_denials(denials: &[Denial]) -> Vec<Finding> {
                     format!("The webhook {} denies the pods of {owners}: for its reason, {events}.", printable(name));
                 Finding::warning(Check::Webhooks, message).of(name)
             }
-        };
-        finding.since(denials.iter().filter_map(|denial| denial.since).min())
+        }
     };
 
     let (quotas, mut findings): (Vec<_>, Vec<_>) =
@@ -232,6 +243,18 @@ mod tests {
 
         assert!(found(json!({})).unwrap().message.contains("the Deployment shop/a since 1970-01-01T00:58:59Z"));
         assert_eq!(found(json!({"observedGeneration": 1})), None);
+    }
+
+    #[test]
+    fn a_policy_that_was_never_resolved_for_the_nodes_is_named() {
+        let mut policy = json!({"metadata": metadata(61)});
+        policy["metadata"]["uid"] = "u".into();
+        let found = |map: &str| {
+            of_network_policies(&json!({"items": [policy]}), &json!({"items": [{"metadata": {"name": map}}]}), NOW)
+        };
+
+        assert_eq!(found("other").unwrap().subjects, ["shop/a"]);
+        assert_eq!(found("u"), None);
     }
 
     #[test]
