@@ -50,7 +50,11 @@ pub fn restart_agent(cluster: &Cluster, host: &Host, downtime: std::time::Durati
 }
 
 impl Cluster {
-    pub(crate) fn start_worker(&self, host: &Host, entry: &Worker) -> Result<()> {
+    /// Starts a worker's runtime and agent, unless they run. Its network namespace must exist.
+    ///
+    /// # Errors
+    /// One of them does not start.
+    pub fn start_worker(&self, host: &Host, entry: &Worker) -> Result<()> {
         // A runtime that restarts must find its shims where it has left them.
         if self.runtime(host).pid().is_none() && down::shims(&host.dir.join("containerd.sock")).is_empty() {
             node_mounts::share(host)?;

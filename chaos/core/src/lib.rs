@@ -6,6 +6,7 @@
 pub mod checks;
 pub mod cycles;
 pub mod data;
+pub mod diagnosis;
 pub mod export;
 pub mod history;
 pub mod linear;

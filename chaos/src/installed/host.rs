@@ -132,7 +132,7 @@ impl Host {
         self.disk.mountpoint().join("etc")
     }
 
-    fn data_dir(&self) -> PathBuf {
+    pub fn data_dir(&self) -> PathBuf {
         self.disk.mountpoint().join("lib")
     }
 

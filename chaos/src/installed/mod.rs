@@ -4,11 +4,14 @@
 //! [follows the advice](operator) of `xebec status` until that is content. A [client] writes Secrets throughout.
 //!
 //! With `--slow`, the same hosts are tested on [slow] hardware instead, and with `--matrix` under each [gray failure](matrix).
+//! The [judges] add nodes and clients, and test what `status` says of a fault, and what `config apply` does with a harmful setting.
 
 mod client;
 mod cluster;
+mod diagnosis;
 mod faults;
 mod host;
+mod judges;
 mod ledger;
 mod matrix;
 mod operations;
@@ -18,6 +21,8 @@ mod runner;
 mod schedule;
 mod shared_state;
 mod slow;
+mod testbed;
 
+pub(crate) use judges::JudgeFlags;
 pub(crate) use runner::run;
 pub(crate) use slow::SlowFlags;

@@ -15,7 +15,9 @@ use xebec_machine::{preflight, shell};
 use super::{
     cluster::Cluster,
     faults::{self, Fault},
-    host, matrix,
+    host,
+    judges::Judge,
+    matrix,
     operations::Operation,
     operator, round,
     schedule::{self, Round},
@@ -31,9 +33,14 @@ enum Plan {
     Rounds(Box<dyn Iterator<Item = Round>>),
     Slow,
     Matrix(matrix::Plan),
+    Judge(Judge),
 }
 
 pub async fn run(flags: Flags, slow: SlowFlags, stop: CancellationToken) -> Result<()> {
+    if let Some(listing) = Judge::listing(&flags) {
+        print!("{listing}");
+        return Ok(());
+    }
     if flags.matrix.is_chosen && flags.faults == ["list"] {
         print!("{}", names::listing::<crate::matrix::faults::Fault>());
         return Ok(());
@@ -53,6 +60,8 @@ fn run_in_folder(flags: &Flags, slow: &SlowFlags, stop: &CancellationToken) -> R
     let seed = flags.seed.unwrap_or_else(|| rand::random::<u32>().into());
     let plan = if flags.matrix.is_chosen {
         Plan::Matrix(matrix::Plan::of(flags)?)
+    } else if let Some(judge) = Judge::of(flags, seed)? {
+        Plan::Judge(judge)
     } else if !slow.conditions.is_empty() {
         Plan::Slow
     } else {
@@ -76,6 +85,7 @@ fn run_in_folder(flags: &Flags, slow: &SlowFlags, stop: &CancellationToken) -> R
 
     let result = Cluster::create(flags, &folder, &scratch, stop.child_token()).and_then(|cluster| match plan {
         Plan::Matrix(matrix) => matrix.run(&cluster, &folder),
+        Plan::Judge(judge) => judge.run(&cluster, flags, seed, &folder),
         Plan::Slow => slow::run(&cluster, slow, flags.time),
         Plan::Rounds(rounds) => {
             println!("{} --installed", flags.command(seed));

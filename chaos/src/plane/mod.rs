@@ -16,6 +16,7 @@ pub use informer::watch_all;
 pub use kinds::{Kind, WATCHED_KINDS};
 pub use leaders::{Loops, observe_loops};
 pub use recovery::measure_recovery;
+pub(crate) use target::ClusterPlan;
 pub use target::{Choice, Target};
 pub use workloads::{PLANE_WORKLOADS, PlaneWorkload, WorkloadContext, find};
 pub(crate) use workloads::{all as all_workloads, write_register};

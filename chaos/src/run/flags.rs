@@ -11,7 +11,7 @@ use super::schedule::Timing;
 use crate::{
     etcd::Etcd,
     faults,
-    installed::SlowFlags,
+    installed::{JudgeFlags, SlowFlags},
     matrix::MatrixFlags,
     own_command::OwnCommand,
     plane::{self, Choice, PLANE_WORKLOADS, PlaneWorkload},
@@ -177,6 +177,8 @@ pub struct Flags {
     pub slow: SlowFlags,
     #[command(flatten)]
     pub matrix: MatrixFlags,
+    #[command(flatten)]
+    pub judges: JudgeFlags,
 }
 
 impl Flags {
@@ -472,6 +474,11 @@ mod tests {
             &["--matrix", "--fault-command=a=b"],
             &["--matrix", "--installed", "--jobs=2"],
             &["--victim=leader"],
+            &["--diagnosis"],
+            &["--installed", "--harm-time=10s"],
+            &["--installed", "--diagnosis", "--time=1m"],
+            &["--installed", "--diagnosis", "--healthy"],
+            &["--installed", "--healthy", "--faults=node-off"],
         ] {
             assert!(checked(arguments).is_err(), "{arguments:?}");
         }

@@ -1,0 +1,84 @@
+//! The flags that choose a judge of the product's own view of its health, and the start of that judge.
+
+use std::{path::Path, time::Duration};
+
+use anyhow::{Result, ensure};
+use clap::{ArgGroup, Args};
+use rand::{SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
+
+use super::{
+    cluster::Cluster,
+    diagnosis::{self, Fault},
+    testbed::Testbed,
+};
+use crate::{names, run::Flags};
+
+const HARM_TIME_DEFAULT: Duration = Duration::from_secs(60);
+/// Below this, an election would count as lasting harm.
+const HARM_TIME_MIN: Duration = Duration::from_secs(3);
+const HARM_TIME_MAX: Duration = Duration::from_secs(3_600);
+
+#[derive(Clone, Debug, Default, Args)]
+#[command(group(
+    ArgGroup::new("judges")
+        .requires("installed")
+        .conflicts_with_all(["workload", "rate", "upgrade_to", "until_violated", "conditions", "matrix"])
+))]
+pub struct JudgeFlags {
+    /// With --installed: add nodes with containers, and inject each fault once. If clients are harmed, `xebec status` must name the
+    /// culprit first, and its advice must help.
+    #[arg(long, group = "judges", conflicts_with = "time")]
+    diagnosis: bool,
+    /// With --installed: for --time, `xebec status` must find nothing in a cluster with rollouts, crash-looping pods, and a node
+    /// that joins and leaves.
+    #[arg(long, group = "judges", conflicts_with_all = ["faults", "seed", "harm_time"])]
+    healthy: bool,
+    /// With --diagnosis: how long a client must fail for that to count as harm, from 3s to 1h [default: 1m].
+    #[arg(long, value_name = "DURATION", value_parser = harm_time, requires = "judges")]
+    harm_time: Option<Duration>,
+}
+
+pub(super) enum Judge {
+    Diagnosis(Vec<Fault>),
+    Healthy,
+}
+
+fn harm_time(text: &str) -> Result<Duration> {
+    let time = xebec_duration::parse_or_seconds(text)?;
+    ensure!((HARM_TIME_MIN..=HARM_TIME_MAX).contains(&time), "it must be from 3s to 1h");
+    Ok(time)
+}
+
+impl Judge {
+    /// The list that was asked for instead of a run.
+    pub(super) fn listing(flags: &Flags) -> Option<String> {
+        (flags.judges.diagnosis && flags.faults == ["list"]).then(names::listing::<Fault>)
+    }
+
+    /// Faults that are named come in that order.
+    pub(super) fn of(flags: &Flags, seed: u64) -> Result<Option<Self>> {
+        if !flags.judges.diagnosis {
+            return Ok(flags.judges.healthy.then_some(Self::Healthy));
+        }
+
+        let mut faults = names::chosen("--installed --diagnosis --faults", &flags.faults)?;
+        if flags.faults.is_empty() {
+            faults.shuffle(&mut StdRng::seed_from_u64(seed));
+        }
+        Ok(Some(Self::Diagnosis(faults)))
+    }
+
+    pub(super) fn run(self, cluster: &Cluster, flags: &Flags, seed: u64, folder: &Path) -> Result<()> {
+        let harm_time = flags.judges.harm_time.unwrap_or(HARM_TIME_DEFAULT);
+        let program = flags.program()?;
+
+        match self {
+            Self::Diagnosis(faults) => {
+                println!("{} faults with --seed {seed} and --harm-time {}s", faults.len(), harm_time.as_secs());
+                diagnosis::configure(cluster, harm_time)?;
+                Testbed::run(cluster, program, folder, |testbed| diagnosis::run(testbed, &faults, harm_time, seed))
+            }
+            Self::Healthy => Testbed::run(cluster, program, folder, |testbed| diagnosis::healthy(testbed, flags.time)),
+        }
+    }
+}
