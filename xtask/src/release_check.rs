@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Each step's name and its arguments to xtask; the short ones first. `PREVIOUS`, `THIS` and `OUT` stand for paths.
-const STEPS: [(&str, &str); 33] = [
+const STEPS: [(&str, &str); 36] = [
     ("tutorial", "tutorial"),
     ("ingress", "ingress"),
     ("upgrade", "upgrade --previous PREVIOUS"),
@@ -47,6 +47,9 @@ const STEPS: [(&str, &str); 33] = [
     ("matrix", "matrix --out OUT"),
     ("matrix-installed", "matrix --installed --out OUT"),
     ("slow", "slow --time 1m --out OUT"),
+    ("healthy", "chaos --installed --healthy --time 30m --out OUT"),
+    ("diagnosis", "chaos --installed --diagnosis --out OUT"),
+    ("settings", "chaos --installed --settings --out OUT"),
     ("conformance", "conformance --procs 12 --out OUT"),
     ("pod-security", "conformance --set pod-security --out OUT"),
     ("dra", "conformance --set dra --out OUT"),

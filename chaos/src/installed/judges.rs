@@ -5,10 +5,12 @@ use std::{path::Path, time::Duration};
 use anyhow::{Result, ensure};
 use clap::{ArgGroup, Args};
 use rand::{SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
+use xebec_installer_core::setting_classes::Setting;
 
 use super::{
     cluster::Cluster,
     diagnosis::{self, Fault},
+    settings,
     testbed::Testbed,
 };
 use crate::{names, run::Flags};
@@ -33,7 +35,12 @@ pub struct JudgeFlags {
     /// that joins and leaves.
     #[arg(long, group = "judges", conflicts_with_all = ["faults", "seed", "harm_time"])]
     healthy: bool,
-    /// With --diagnosis: how long a client must fail for that to count as harm, from 3s to 1h [default: 1m].
+    /// With --installed: apply a harmful value of each of these settings, comma-separated; `list` lists them. Afterwards clients
+    /// must be served [default: every key of config.yaml, and 30 flags by --seed].
+    #[arg(long, value_name = "NAMES", num_args = 0..=1, value_delimiter = ',')]
+    #[arg(group = "judges", conflicts_with_all = ["faults", "time"])]
+    settings: Option<Vec<String>>,
+    /// With --diagnosis or --settings: how long a client must fail for that to count as harm, from 3s to 1h [default: 1m].
     #[arg(long, value_name = "DURATION", value_parser = harm_time, requires = "judges")]
     harm_time: Option<Duration>,
 }
@@ -41,6 +48,7 @@ pub struct JudgeFlags {
 pub(super) enum Judge {
     Diagnosis(Vec<Fault>),
     Healthy,
+    Settings(Vec<Setting>),
 }
 
 fn harm_time(text: &str) -> Result<Duration> {
@@ -52,11 +60,17 @@ fn harm_time(text: &str) -> Result<Duration> {
 impl Judge {
     /// The list that was asked for instead of a run.
     pub(super) fn listing(flags: &Flags) -> Option<String> {
+        if flags.judges.settings.as_ref().is_some_and(|names| names == &["list"]) {
+            return Some(settings::listing());
+        }
         (flags.judges.diagnosis && flags.faults == ["list"]).then(names::listing::<Fault>)
     }
 
-    /// Faults that are named come in that order.
+    /// Faults and settings that are named come in that order.
     pub(super) fn of(flags: &Flags, seed: u64) -> Result<Option<Self>> {
+        if let Some(names) = &flags.judges.settings {
+            return Ok(Some(Self::Settings(settings::chosen(names, seed)?)));
+        }
         if !flags.judges.diagnosis {
             return Ok(flags.judges.healthy.then_some(Self::Healthy));
         }
@@ -77,6 +91,10 @@ impl Judge {
                 println!("{} faults with --seed {seed} and --harm-time {}s", faults.len(), harm_time.as_secs());
                 diagnosis::configure(cluster, harm_time)?;
                 Testbed::run(cluster, program, folder, |testbed| diagnosis::run(testbed, &faults, harm_time, seed))
+            }
+            Self::Settings(chosen) => {
+                println!("{} settings with --seed {seed} and --harm-time {}s", chosen.len(), harm_time.as_secs());
+                Testbed::run(cluster, program, folder, |testbed| settings::run(testbed, &chosen, harm_time, seed))
             }
             Self::Healthy => Testbed::run(cluster, program, folder, |testbed| diagnosis::healthy(testbed, flags.time)),
         }

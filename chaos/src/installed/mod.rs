@@ -19,6 +19,7 @@ mod operator;
 mod round;
 mod runner;
 mod schedule;
+mod settings;
 mod shared_state;
 mod slow;
 mod testbed;

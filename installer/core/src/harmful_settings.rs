@@ -7,6 +7,28 @@ const ISSUER_FLAG: &str = "service-account-issuer";
 const ISSUER_DEFAULT: &str = "https://kubernetes.default.svc.cluster.local";
 const AUTHORIZATION_FLAG: &str = "authorization-mode";
 const QUOTA_FLAG: &str = "quota-backend-bytes";
+const AUDIENCES_FLAG: &str = "api-audiences";
+
+const MOVE_DIRECTORY: &str = "stop this master, move the directory, and start it with the new value";
+/// Flags on which what is stored depends, each with the effect of a change and what to do instead.
+const FIXED_OF_STORE: [(&str, &str, &str); 4] = [
+    ("name", "the member would not find itself in its cluster", "replace the master with one of the new name"),
+    ("data-dir", "the member would start without its data", MOVE_DIRECTORY),
+    ("wal-dir", "the member would start without its log", MOVE_DIRECTORY),
+    (
+        "force-new-cluster",
+        "each master would become a cluster of its own",
+        "if the quorum is lost, run `xebec restore --from-this-master`",
+    ),
+];
+const FIXED_OF_APISERVER: [(&str, &str, &str); 2] = [
+    ("etcd-prefix", "the API servers would find no stored object", "keep the prefix with which the cluster began"),
+    (
+        "service-cluster-ip-range",
+        "the ClusterIPs of DNS and of the API would lie outside the range",
+        "keep the range; cluster.secondaryServiceCIDR adds an IP family",
+    ),
+];
 
 /// The entries of one configuration.
 #[derive(Clone, Copy)]
@@ -27,7 +49,10 @@ pub struct Cluster {
 /// # Errors
 /// The change would harm the cluster.
 pub fn check(before: Flags<'_>, after: Flags<'_>, cluster: Cluster) -> Result<(), Refusal> {
+    check_fixed(before.store, after.store, &FIXED_OF_STORE)?;
+    check_fixed(before.apiserver, after.apiserver, &FIXED_OF_APISERVER)?;
     check_issuers(before.apiserver, after.apiserver)?;
+    check_audiences(before.apiserver, after.apiserver)?;
     check_authorizers(before.apiserver, after.apiserver, cluster)?;
     check_quota(before.store, after.store, cluster)
 }
@@ -37,6 +62,39 @@ fn values<'a>(entries: &'a [String], flag: &str, default: &'a str) -> Vec<&'a st
     let given = entries.iter().map(|entry| args::split(entry)).filter(|(name, _)| *name == flag);
     let all: Vec<_> = given.flat_map(|(_, list)| list.split(',')).collect();
     if all.is_empty() { default.split(',').collect() } else { all }
+}
+
+fn check_fixed(before: &[String], after: &[String], fixed: &[(&str, &str, &str)]) -> Result<(), Refusal> {
+    for (flag, effect, remedy) in fixed {
+        let [before, after] =
+            [before, after].map(|entries| args::value(entries, flag).filter(|value| *value != "false"));
+        // Only a switch that is turned off takes nothing with it.
+        let is_turned_off = after.is_none() && matches!(before, Some("" | "true"));
+        if before != after && !is_turned_off {
+            return Err(Refusal::new(format!("with this {flag}, {effect}"), *remedy));
+        }
+    }
+    Ok(())
+}
+
+/// Without the flag, the only audience is the issuer that signs.
+fn check_audiences(before: &[String], after: &[String]) -> Result<(), Refusal> {
+    if args::value(after, AUDIENCES_FLAG).is_none() && args::value(before, AUDIENCES_FLAG).is_none() {
+        return Ok(());
+    }
+
+    let [in_use, accepted] =
+        [before, after].map(|entries| values(entries, AUDIENCES_FLAG, values(entries, ISSUER_FLAG, ISSUER_DEFAULT)[0]));
+    if in_use.iter().any(|audience| accepted.contains(audience)) {
+        return Ok(());
+    }
+    Err(Refusal::new(
+        format!("the ServiceAccount tokens in use have the audience {}, and would be rejected", in_use[0]),
+        format!(
+            "set {AUDIENCES_FLAG}={},{}, and remove the old audience once its tokens have expired",
+            accepted[0], in_use[0]
+        ),
+    ))
 }
 
 fn check_issuers(before: &[String], after: &[String]) -> Result<(), Refusal> {
@@ -90,7 +148,10 @@ fn check_quota(before: &[String], after: &[String], cluster: Cluster) -> Result<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::assert_refused;
+    use crate::{
+        setting_classes::{self, Class},
+        testing::assert_refused,
+    };
 
     const CLUSTER: Cluster = Cluster { has_nodes: true, store_bytes: 1_000_000 };
 
@@ -108,6 +169,40 @@ mod tests {
         assert_refused(change("", "service-account-issuer=https://new", CLUSTER), &both);
         change("", &both, CLUSTER).unwrap();
         change(&both, "service-account-issuer=https://new", CLUSTER).unwrap();
+    }
+
+    #[test]
+    fn an_audience_is_replaced_in_two_steps() {
+        let both = format!("api-audiences=vault,{ISSUER_DEFAULT}");
+
+        assert_refused(change("", "api-audiences=vault", CLUSTER), &both);
+        assert_refused(change("api-audiences=vault", "", CLUSTER), "have the audience vault");
+        change("", &both, CLUSTER).unwrap();
+        change(&both, "api-audiences=vault", CLUSTER).unwrap();
+    }
+
+    #[test]
+    fn a_flag_on_which_stored_data_depends_is_neither_set_nor_removed() {
+        assert_refused(change("", "etcd-prefix=/a", CLUSTER), "would find no stored object");
+        assert_refused(change("wal-dir=/a", "", CLUSTER), "move the directory");
+        assert_refused(change("", "force-new-cluster", CLUSTER), "a cluster of its own");
+
+        change("wal-dir=/a", "wal-dir=/a v=2", CLUSTER).unwrap();
+        change("force-new-cluster", "", CLUSTER).unwrap();
+        change("", "force-new-cluster=false", CLUSTER).unwrap();
+    }
+
+    #[test]
+    fn what_is_refused_here_has_that_class() {
+        let of_store = FIXED_OF_STORE.map(|(flag, ..)| flag).into_iter().chain([QUOTA_FLAG]);
+        let of_apiserver = FIXED_OF_APISERVER.map(|(flag, ..)| flag).into_iter();
+        let of_apiserver = of_apiserver.chain([ISSUER_FLAG, AUDIENCES_FLAG, AUTHORIZATION_FLAG]);
+
+        for flag in of_store.map(|flag| ("store", flag)).chain(of_apiserver.map(|flag| ("apiserver", flag))) {
+            let setting = setting_classes::all().find(|setting| setting.flag() == Some(flag)).unwrap();
+            assert_eq!(setting.class, Class::Refused, "{flag:?}");
+            assert!(change("", &setting.entries().join(" "), CLUSTER).is_err(), "{flag:?}");
+        }
     }
 
     #[test]

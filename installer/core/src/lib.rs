@@ -29,6 +29,7 @@ pub mod removed_manifests;
 pub mod report;
 pub mod restart;
 pub mod restore_losses;
+pub mod setting_classes;
 pub mod settings;
 pub mod shared_config;
 pub mod slowness;

@@ -10,6 +10,7 @@ mod go;
 mod java;
 mod missing_gates;
 mod provisioning;
+mod setting_classes;
 mod sizes;
 mod sources;
 mod tokens;
@@ -34,6 +35,7 @@ pub fn run(quick: bool) -> Result<()> {
     violations.extend(cycles::check()?);
     violations.extend(field_names::check()?);
     violations.extend(missing_gates::check()?);
+    violations.extend(setting_classes::check()?);
     if !quick {
         violations.extend(advisories::check());
         violations.extend(go::check()?);

@@ -31,8 +31,6 @@ const GRACE_DEFAULT: Duration = Duration::from_secs(50);
 const GRACE_MIN: Duration = Duration::from_secs(6);
 /// By so much, the default grace period is shorter than the default time of harm.
 const GRACE_MARGIN: Duration = Duration::from_secs(10);
-/// Clients that are neither all served nor harmed for long are watched for so many times the time of harm, and a minute.
-const OBSERVATION_FACTOR: u32 = 2;
 
 struct Round<'run> {
     testbed: &'run Testbed<'run>,
@@ -104,12 +102,16 @@ impl Round<'_> {
     }
 
     fn judge(&self, culprit: &Culprit, injection: &mut Injection<'_>) -> Result<Outcome> {
-        let is_harmful = self.wait_for_harm()?;
+        let harm = self.testbed.wait_for_harm(self.harm_time)?;
+        if let Some(harm) = &harm {
+            self.testbed.report(&format!("  harmed: {harm}"));
+        }
+
         let statuses = self.testbed.statuses()?;
         if let Err(violation) = verdict::check_removals(&statuses, culprit, &self.hosts) {
             return Ok(Outcome::Violated(violation));
         }
-        if !is_harmful {
+        if harm.is_none() {
             return Ok(Outcome::Harmless);
         }
 
@@ -118,24 +120,6 @@ impl Round<'_> {
             Err(violation) if self.harm_goes_on()? => Ok(Outcome::Violated(violation)),
             Err(_) => Ok(Outcome::Harmless),
         }
-    }
-
-    /// Returns whether a client has failed for the time of harm.
-    fn wait_for_harm(&self) -> Result<bool> {
-        let testbed = self.testbed;
-        let lasting = || testbed.harms().into_iter().next().filter(|(_, harm)| harm.length() >= self.harm_time);
-        let end = testbed.now() + self.harm_time;
-
-        let mut found = None;
-        testbed.wait(self.harm_time * OBSERVATION_FACTOR + SERVE_MAX, || {
-            found = lasting();
-            found.is_some() || testbed.is_served_since(end)
-        })?;
-
-        let Some((client, harm)) = found else { return Ok(false) };
-        let others = testbed.harms().len().saturating_sub(1);
-        testbed.report(&format!("  harmed: {client} ({}), and {others} more", harm.error));
-        Ok(true)
     }
 
     /// Whether lasting harm has outlived `status`, which is right to be silent about what has just ended.

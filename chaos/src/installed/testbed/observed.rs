@@ -25,6 +25,8 @@ use crate::installed::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Clients that are neither all served nor harmed for long are watched for so many times the time of harm, and a minute.
+const OBSERVATION_FACTOR: u32 = 2;
 /// Longer than any run.
 const TOKEN_SECONDS: u32 = 7 * 86_400;
 
@@ -156,6 +158,21 @@ impl<'run> Testbed<'run> {
             [] => bail!("after {limit:?}, a client still waits for a response"),
             [(client, harm), others @ ..] => bail!("{client} and {} more fail: {}", others.len(), harm.error),
         }
+    }
+
+    /// Watches the clients for at least `harm_time`, and describes the harm of one that fails for so long.
+    pub fn wait_for_harm(&self, harm_time: Duration) -> Result<Option<String>> {
+        let end = self.now() + harm_time;
+        let mut found = None;
+        self.wait(harm_time * OBSERVATION_FACTOR + SERVE_MAX, || {
+            if let [(client, harm), others @ ..] = &self.harms()[..]
+                && harm.length() >= harm_time
+            {
+                found = Some(format!("{client} and {} more fail: {}", others.len(), harm.error));
+            }
+            found.is_some() || self.is_served_since(end)
+        })?;
+        Ok(found)
     }
 
     /// Returns whether `is_done` held within `limit`; fails if the run is interrupted.
