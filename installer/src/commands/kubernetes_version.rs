@@ -11,12 +11,13 @@ use http::{Method, Request};
 use kube::Client;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::{Value, json};
 use xebec_api::Release;
 use xebec_client::{ConnectOptions, Connection};
 use xebec_installer_core::plan::Plan;
 use xebec_installer_core::survey::Member;
 
-use super::output::PlanFlags;
+use super::output::{OutputFlags, PlanFlags};
 use crate::{
     backup,
     machine::{Machine, survey},
@@ -68,6 +69,21 @@ struct Rehearsal {
     next: Option<String>,
 }
 
+impl Rehearsal {
+    /// All that the text shows.
+    fn document(&self, target: Release, deprecated_requests: &[String]) -> Value {
+        json!({
+            "from": self.from,
+            "to": target.to_string(),
+            "changes": self.changes,
+            "checkedObjects": self.checked,
+            "findings": self.objects,
+            "deprecatedRequests": deprecated_requests,
+            "blockers": self.blockers,
+        })
+    }
+}
+
 impl Cluster {
     pub async fn of_kubeconfig(kubeconfig: &Path) -> Result<Self> {
         let options = ConnectOptions {
@@ -102,11 +118,22 @@ impl Cluster {
     }
 }
 
-pub(super) async fn change(cluster: &Cluster, target: Release, plan: PlanFlags, limit: Duration) -> Result<()> {
+pub(super) async fn change(
+    cluster: &Cluster,
+    target: Release,
+    plan: PlanFlags,
+    output: OutputFlags,
+    limit: Duration,
+) -> Result<()> {
     let server = &cluster.servers[0];
     let url = format!("{PATH}?version={target}&force={}", plan.force);
 
     let rehearsal = rehearse(server, &url).await?;
+    if output.is_json() {
+        println!("{:#}", rehearsal.document(target, &deprecated_requests(cluster, target).await));
+        ensure!(rehearsal.blockers.is_empty(), "refused: see the blockers (--force overlooks those of nodes)");
+        return require_new_masters(cluster, target).await;
+    }
     if rehearsal.from == target.to_string() && rehearsal.blockers.is_empty() {
         // An earlier run may have been interrupted.
         wait_until_followed(cluster, target, limit).await?;
@@ -121,12 +148,7 @@ pub(super) async fn change(cluster: &Cluster, target: Release, plan: PlanFlags, 
     print_section("Blockers", &rehearsal.blockers);
     ensure!(rehearsal.blockers.is_empty(), "refused: see the blockers above (--force overlooks those of nodes)");
 
-    // The lease of a slow master may have expired, and then it is no blocker. An old one does not serve this path.
-    if target > Release::OLDEST {
-        for server in &cluster.servers {
-            call::<State>(server, Method::GET, PATH).await?;
-        }
-    }
+    require_new_masters(cluster, target).await?;
 
     if plan.dry_run {
         println!("dry run: nothing was changed");
@@ -141,6 +163,16 @@ pub(super) async fn change(cluster: &Cluster, target: Release, plan: PlanFlags, 
 
     wait_until_followed(cluster, target, limit).await?;
     println!("the cluster is at Kubernetes {target}; the way back is `xebec upgrade --kubernetes {}`", rehearsal.from);
+    Ok(())
+}
+
+/// The lease of a slow master may have expired, and then it is no blocker. An old one does not serve this path.
+async fn require_new_masters(cluster: &Cluster, target: Release) -> Result<()> {
+    if target > Release::OLDEST {
+        for server in &cluster.servers {
+            call::<State>(server, Method::GET, PATH).await?;
+        }
+    }
     Ok(())
 }
 
@@ -244,4 +276,21 @@ async fn call<T: DeserializeOwned>(server: &Client, method: Method, url: &str) -
         })
     };
     within(REQUEST_TIMEOUT, response).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rehearsals_findings_and_deprecated_requests_reach_its_json() {
+        let response = json!({"from": "1.35", "objects": ["Service a/b: externalIPs"], "checked": 7});
+        let rehearsal: Rehearsal = serde_json::from_value(response).unwrap();
+
+        let document = rehearsal.document(Release::NEWEST, &["v1 endpoints by alice".to_owned()]);
+
+        assert_eq!(document["findings"], json!(["Service a/b: externalIPs"]));
+        assert_eq!(document["deprecatedRequests"], json!(["v1 endpoints by alice"]));
+        assert_eq!(document["checkedObjects"], 7);
+    }
 }

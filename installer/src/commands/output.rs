@@ -34,6 +34,10 @@ enum Format {
 }
 
 impl OutputFlags {
+    pub fn is_json(self) -> bool {
+        self.output == Format::Json
+    }
+
     pub fn print(self, text: &str, document: &Value) {
         match self.output {
             Format::Text => println!("{}", text.trim_end()),

@@ -18,7 +18,7 @@ use super::{
     CheckArgs, Location, certs,
     control_plane::{check_reconciling, wait_for_reconciling},
     kubernetes_version::{self, Cluster},
-    output::{PlanFlags, carry_out},
+    output::{OutputFlags, PlanFlags, carry_out},
     status,
     upgrade_nodes::{self, NodeUpgradeFlags},
 };
@@ -44,6 +44,9 @@ const STOPPED: &str =
 
 /// Flags of `xebec upgrade`.
 #[derive(Args)]
+#[command(mut_arg("output", |output| {
+    output.requires("kubernetes").requires("dry_run").help("With --kubernetes and --dry-run: the rehearsal's format")
+}))]
 pub struct Upgrade {
     #[command(flatten)]
     location: Location,
@@ -60,6 +63,8 @@ pub struct Upgrade {
     /// With --kubernetes: an administrator's kubeconfig, for a cluster that `init` did not set up. No backup is taken
     #[arg(long, value_name = "FILE", requires = "kubernetes")]
     kubeconfig: Option<PathBuf>,
+    #[command(flatten)]
+    output: OutputFlags,
 }
 
 pub(super) async fn run(flags: Upgrade, check_args: CheckArgs) -> Result<()> {
@@ -75,7 +80,7 @@ pub(super) async fn run(flags: Upgrade, check_args: CheckArgs) -> Result<()> {
             Some(kubeconfig) => Cluster::of_kubeconfig(kubeconfig).await?,
             None => Cluster::installed(Machine::load_master(&flags.location.config_dir)?, flags.plan.force).await?,
         };
-        return kubernetes_version::change(&cluster, target, flags.plan, limit).await;
+        return kubernetes_version::change(&cluster, target, flags.plan, flags.output, limit).await;
     }
 
     let machine = &Machine::load_master(&flags.location.config_dir)?;
