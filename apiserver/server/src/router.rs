@@ -101,7 +101,9 @@ impl Router {
         let duration = (!exchange.is_long_running()).then(|| started.elapsed());
         let outcome =
             Outcome { code, is_dry_run: exchange.query.get("dryRun").is_some(), duration, waited: recorder.waited() };
-        self.app.metrics.observe(labels(&self.app.objects, info, verb), &outcome);
+        let labels = labels(&self.app.objects, info, verb);
+        let reply = self.app.metrics.follow(&labels, exchange.is_long_running(), reply);
+        self.app.metrics.observe(labels, &outcome);
         span.in_scope(|| tracing::debug!(code, took = ?started.elapsed(), "request finished"));
         reply
     }
@@ -192,6 +194,7 @@ impl Router {
         app.authorizer.check(&user, info, query, recorder).await?;
 
         let backlog = (!request.method().is_safe()).then_some(&*app.objects.store.backlog);
+        let _executing = (!exchange.is_long_running()).then(|| app.metrics.execute(!request.method().is_safe()));
         let handler = pin!(self.route(exchange, user, request));
         let mut reply = app.fairness.execute(&seat, backlog, handler).await?;
         seat.describe(reply.headers_mut());

@@ -23,6 +23,7 @@ use crate::{
     execute::{Error, Executor, PendingWrite},
     key_objects,
     work_queue::WorkQueue,
+    workload_metrics::JobSync,
 };
 
 /// How long one attempt waits for the caches to show this process's own writes.
@@ -165,7 +166,14 @@ impl ControllerLoop {
         while let Some(work) = self.queue.next().await {
             let key = (*work.key).clone();
             let span = tracing::info_span!("reconcile", controller = self.controller.name, %key);
-            match panics::catch(self.controller.name, self.attempt(executor, &key)).instrument(span).await {
+            let mut sync = JobSync::begin(self.controller.name, &self.context, &key);
+            let attempt = self.attempt(executor, &key, sync.as_mut());
+            let outcome = panics::catch(self.controller.name, attempt).instrument(span).await;
+            if let (Some(mut sync), Ok(Ok(_) | Err(Error::Behind))) = (sync, &outcome) {
+                sync.succeeded();
+            }
+
+            match outcome {
                 Ok(Ok(wake)) => self.queue.succeeded(key, wake),
                 Err(panic) => {
                     let object = self.object(&key);
@@ -202,7 +210,12 @@ impl ControllerLoop {
             && timeout(CATCH_UP_MAX, informers.catch_up_past(writes)).await.is_ok()
     }
 
-    async fn attempt(&self, executor: &Executor, key: &ObjectKey) -> Result<Option<Duration>, Error> {
+    async fn attempt(
+        &self,
+        executor: &Executor,
+        key: &ObjectKey,
+        sync: Option<&mut JobSync>,
+    ) -> Result<Option<Duration>, Error> {
         xebec_failpoints::crash::at_object(&key.name, || self.object(key).is_some());
 
         let before = self.state.lock().writes.remove(key);
@@ -224,6 +237,10 @@ impl ControllerLoop {
             failure: None,
             source: Box::new(source),
         })?;
+        if let Some(sync) = sync {
+            sync.decided(&actions);
+        }
+
         // After the decision, so that an event which came meanwhile counts, and before the writes cause events themselves.
         let is_resync = self.queue.take_resync(key);
         if actions.is_empty() {

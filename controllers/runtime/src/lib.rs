@@ -49,6 +49,7 @@ mod stale_tests;
 #[cfg(test)]
 mod wiring_tests;
 mod work_queue;
+mod workload_metrics;
 mod write_events;
 
 pub use flags::Flags;

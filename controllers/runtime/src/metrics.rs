@@ -112,6 +112,7 @@ impl Metrics {
 
     pub(crate) fn encode(&self) -> String {
         xebec_metrics::encode(&["rest_client_", "xebec_events_", "xebec_panics_"])
+            + &xebec_metrics::encode_families(&crate::workload_metrics::PREFIXES)
             + &xebec_metrics::encode_registry(&self.registry)
     }
 }

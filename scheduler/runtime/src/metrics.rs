@@ -12,6 +12,25 @@ use crate::state::Sizes;
 /// Pods with more attempts share one series.
 const ATTEMPTS_LABEL_MAX: u32 = 15;
 
+static EXTENSION_POINTS: xebec_metrics::Histogram = xebec_metrics::Histogram::new(
+    "scheduler_framework_extension_point_duration_seconds",
+    "Time of one phase of an attempt",
+    &[0.0001, 0.0002, 0.0004, 0.0008, 0.0016, 0.0032, 0.0064, 0.0128, 0.0256, 0.0512, 0.1024, 0.2048],
+);
+static INCOMING: xebec_metrics::Counter =
+    xebec_metrics::Counter::new("scheduler_queue_incoming_pods_total", "Pods that entered a queue");
+
+/// Records a phase of an attempt, under the name of upstream's extension point.
+pub(crate) fn record_phase(extension_point: &str, profile: &str, status: &str, duration: Duration) {
+    let labels = [("extension_point", extension_point), ("profile", profile), ("status", status)];
+    EXTENSION_POINTS.observe(&labels, duration.as_secs_f64());
+}
+
+/// Counts a pod that enters a queue from outside or after an attempt. Moves between the queues are not counted.
+pub(crate) fn count_incoming(event: &str, queue: &str) {
+    INCOMING.inc(&[("event", event), ("queue", queue)]);
+}
+
 type Labels<const N: usize> = [(&'static str, String); N];
 type Histograms<const N: usize> = Family<Labels<N>, Histogram, fn() -> Histogram>;
 
@@ -110,7 +129,7 @@ impl Metrics {
             self.cache_size.get_or_create(&[("type", kind.to_owned())]).set(value(count));
         }
         self.cache_nodes.set(value(sizes.nodes));
-        xebec_metrics::encode(&["rest_client_", "xebec_events_", "xebec_panics_"])
+        xebec_metrics::encode(&["rest_client_", "scheduler_", "xebec_events_", "xebec_panics_"])
             + &xebec_metrics::encode_registry(&self.registry)
     }
 }

@@ -23,6 +23,8 @@ use xebec_scheduler_core::{DeviceInventory, PodInfo, SchedulingQueue, Snapshot, 
 pub(crate) use self::informers::Informers;
 use self::pod_events::PodState;
 
+use crate::metrics::count_incoming;
+
 /// The index of the pods without a node, which it has under this same word.
 const UNBOUND: &str = "unbound";
 
@@ -150,6 +152,7 @@ impl State {
         for pod in unbound {
             if matches!(self.role(&pod), PodState::Pending) {
                 inner.enqueue(&ObjectKey::of(pod.as_ref()).to_string(), &pod);
+                count_incoming("UnscheduledPodAdd", "active");
                 // The previous leader's preemptions keep their room.
                 let nominated = pod.status.nominated_node_name.as_deref();
                 inner.nominate(&pod, nominated.filter(|node| !node.is_empty()), self.now());
@@ -211,6 +214,7 @@ impl State {
             let failures = *failures;
             inner.enqueue(&name, pod);
             inner.queue.back_off_after(&name, failures, now);
+            count_incoming("ScheduleAttemptFailure", "backoff");
         }
         drop(inner);
         self.wake.notify_one();
@@ -232,6 +236,7 @@ impl State {
         }
         inner.queue.failed(key, is_transient, now);
         drop(inner);
+        count_incoming("ScheduleAttemptFailure", if is_transient { "backoff" } else { "unschedulable" });
         self.wake.notify_one();
     }
 

@@ -19,7 +19,7 @@ use xebec_scheduler_core::{
 
 use crate::bind::{self, BindError};
 use crate::devices::{Devices, binding_cutoff};
-use crate::metrics::Metrics;
+use crate::metrics::{self, Metrics};
 use crate::state::{Retry, State};
 
 const COMPONENT: &str = "scheduler";
@@ -171,7 +171,10 @@ impl Attempt {
         timed.devices_mut().end_searches_when(is_over);
         timed.devices_mut().end_bindings_before(binding_cutoff(self.profile.0.binding_timeout()));
 
+        let filtering = self.end_phase("PreFilter", "Success", self.started);
         let decision = self.profile.0.decide(&timed, &info);
+        let status = if matches!(decision, Decision::Bind { .. }) { "Success" } else { "Unschedulable" };
+        self.end_phase("Filter", status, filtering);
         self.term.metrics.algorithm_duration.observe(self.started.elapsed().as_secs_f64());
 
         match decision {
@@ -234,6 +237,13 @@ impl Attempt {
         self.term.metrics.attempt(self.profile.0.name(), result, self.started.elapsed());
     }
 
+    /// Records a phase, and returns the start of the next.
+    fn end_phase(&self, extension_point: &str, status: &str, began: Instant) -> Instant {
+        let now = Instant::now();
+        metrics::record_phase(extension_point, self.profile.0.name(), status, now - began);
+        now
+    }
+
     fn event(&self, pod: &CachedPod, kind: EventType, reason: &str, message: String) {
         self.profile.1.event(pod, kind, reason, message);
     }
@@ -257,7 +267,11 @@ impl Attempt {
 
             bind::volumes(&term.client, &volumes, &node).await.map_err(BindError::Claim)?;
             bind::provisioned(&term.client, &volumes, &node, || term.state.can_bind(pod, &node)).await?;
-            bind::bind(&term.client, key, pod, &node).await.map_err(BindError::Binding)
+
+            let binding = Instant::now();
+            let bound = bind::bind(&term.client, key, pod, &node).await;
+            self.end_phase("Bind", if bound.is_ok() { "Success" } else { "Error" }, binding);
+            bound.map_err(BindError::Binding)
         };
 
         match bound.await {
@@ -297,8 +311,10 @@ impl Attempt {
     ) -> BoxFuture<'static, ()> {
         let term = &self.term;
         term.metrics.preemption_attempts.inc();
+        let began = Instant::now();
         let PostFilter { preemption, nominated, displaced, message, awaits_pods, .. } =
             self.profile.0.run_post_filter(snapshot, &info, unfit);
+        self.end_phase("PostFilter", if nominated.is_some() { "Success" } else { "Unschedulable" }, began);
 
         term.state.nominate(name, &self.pod, nominated.as_deref());
         let plugins = unfit.plugins();

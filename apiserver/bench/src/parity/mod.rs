@@ -1,6 +1,7 @@
-//! The same requests to kube-apiserver and to Xebec, with their responses compared: single writes, then sequences.
+//! The same requests to kube-apiserver and to Xebec, with their responses compared: single writes, sequences and metrics.
 
 mod manifests;
+mod metrics;
 mod mutations;
 mod response;
 mod sequences;
@@ -58,11 +59,12 @@ pub async fn run(xebec: &Path, dir: &Path, flags: &Flags) -> Result<()> {
     let version = stock.api(0).get("/version").await?;
     println!("stock: kube-apiserver {} at {release}, {}", meta::str_at(&version, &["gitVersion"]), features.join(" "));
 
-    // The sequences come first: the manifests may hold anything, such as a default class.
+    // The manifests come last: they may hold anything, such as a default class.
     let mut result = Ok(());
     if !seeds.is_empty() {
         result = sequences::compare([&stock, &ours], &credentials, dir, seeds, criteria).await;
     }
+    result = result.and(metrics::compare([stock.api(0), ours.api(0)]).await);
     if !flags.manifests.is_empty() {
         result = result.and(writes::compare([stock.api(0), ours.api(0)], &flags.manifests, criteria).await);
     }

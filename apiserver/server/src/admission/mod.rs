@@ -11,11 +11,13 @@ mod devices;
 mod equivalent;
 mod lookups;
 mod policy;
+mod step_metrics;
 mod webhook_metrics;
 mod webhooks;
 
 pub use config_file::read_pod_security;
 pub use policy::served_kind;
+pub use step_metrics::encode_step_metrics;
 
 use crate::authz::Authorizer;
 use crate::egress::Egress;
@@ -25,6 +27,7 @@ use futures::FutureExt as _;
 use policy::Policies;
 use serde_json::Value;
 use std::sync::Arc;
+use step_metrics::StepTimer;
 use webhooks::Reinvocation;
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::admission::matching::is_exempt;
@@ -89,18 +92,22 @@ impl<'a> Admission<'a> {
             return Ok(());
         }
 
+        let mut timer = StepTimer::start("admit", self.operation);
         let mut reinvocation = Reinvocation::default();
         loop {
             let name = self.name(object).to_owned();
             let attributes = self.attributes(&name);
-            built_in::mutate(self.chain, self.request, &attributes, object, &mut reinvocation).await?;
+            let result = built_in::mutate(self.chain, self.request, &attributes, object, &mut reinvocation).await;
+            timer.end_part("BuiltIn", result)?;
             if !self.request.has_configured_admission(&attributes.request) {
                 return Ok(());
             }
 
-            policy::mutate(self.chain, self.request, &attributes, object, &mut reinvocation).await?;
+            let result = policy::mutate(self.chain, self.request, &attributes, object, &mut reinvocation).await;
+            timer.end_part("MutatingAdmissionPolicy", result)?;
             if !is_exempt(&attributes) {
-                webhooks::mutate(self.chain, self.request, &attributes, object, &mut reinvocation).await?;
+                let result = webhooks::mutate(self.chain, self.request, &attributes, object, &mut reinvocation).await;
+                timer.end_part("MutatingAdmissionWebhook", result)?;
             }
             if !reinvocation.next_round() {
                 return Ok(());
@@ -114,18 +121,24 @@ impl<'a> Admission<'a> {
             return Ok(());
         }
 
+        let mut timer = StepTimer::start("validate", self.operation);
         let attributes = self.attributes(self.name(object));
-        built_in::validate(self.chain, self.request, &attributes, object).await?;
+        let result = built_in::validate(self.chain, self.request, &attributes, object).await;
+        timer.end_part("BuiltIn", result)?;
         if !self.request.has_configured_admission(&attributes.request) {
             return Ok(());
         }
 
         if attributes.request.resource.group == "admissionregistration.k8s.io" {
-            policy::authorize_params(&self.chain.authorizer, self.request, &attributes, object).boxed().await?;
+            let result =
+                policy::authorize_params(&self.chain.authorizer, self.request, &attributes, object).boxed().await;
+            timer.end_part("PolicyParameters", result)?;
         }
-        policy::validate(self.chain, self.request, &attributes, object).await?;
+        let result = policy::validate(self.chain, self.request, &attributes, object).await;
+        timer.end_part("ValidatingAdmissionPolicy", result)?;
         if !is_exempt(&attributes) {
-            webhooks::validate(self.chain, self.request, &attributes, object).await?;
+            let result = webhooks::validate(self.chain, self.request, &attributes, object).await;
+            timer.end_part("ValidatingAdmissionWebhook", result)?;
         }
         Ok(())
     }

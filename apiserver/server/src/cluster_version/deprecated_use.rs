@@ -15,6 +15,13 @@ use std::time::Duration;
 use xebec_api::{Release, Status};
 use xebec_apiserver_core::{User, warnings};
 
+static REQUESTED: xebec_metrics::Gauge = xebec_metrics::Gauge::new(
+    "apiserver_requested_deprecated_apis",
+    "1 for each deprecated API that a client has used",
+);
+
+/// Upstream's policy: a beta version is removed so many releases after its deprecation.
+const RELEASES_UNTIL_REMOVAL: u32 = 3;
 /// Below the store's prefix. The value is a JSON list of [`LastRequest`].
 const KEY: &str = "deprecatedrequests";
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -95,13 +102,26 @@ pub struct DeprecatedUse(Mutex<Clients>);
 
 impl DeprecatedUse {
     /// Notes a request, if its resource's version is deprecated in any release.
-    pub fn record(&self, served: &ServedResource, user: &User, user_agent: &str, now: Timestamp) {
+    pub fn record(&self, served: &ServedResource, subresource: &str, user: &User, user_agent: &str, now: Timestamp) {
         let in_every_release = warnings::of_resource(&served.api.group, &served.api.plural).map(|_| Release::OLDEST);
         let Some(deprecated_in) = served.lifecycle.deprecated.or(in_every_release) else { return };
         // Agents, and commands such as `xebec status`, are upgraded with the masters.
         if CONTROLLERS.contains(&user.name.as_str()) || user.node_name().is_some() || user_agent.starts_with("xebec-") {
             return;
         }
+
+        let removal = served.lifecycle.deprecated.map(|release| release.minor() + RELEASES_UNTIL_REMOVAL);
+        let removed_release = removal.map(|minor| format!("1.{minor}")).unwrap_or_default();
+        // A subresource that is made up must add no series.
+        let subresource = if served.api.subresource(subresource).is_some() { subresource } else { "" };
+        let labels = [
+            ("group", &*served.api.group),
+            ("removed_release", &removed_release),
+            ("resource", &served.api.plural),
+            ("subresource", subresource),
+            ("version", &served.descriptor.gvk.version),
+        ];
+        REQUESTED.set(&labels, 1.0);
 
         let short = |text: &str| text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
         let api = format!("{} {}", served.descriptor.gvk.api_version(), served.api.plural);

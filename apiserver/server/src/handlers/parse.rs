@@ -56,7 +56,7 @@ pub fn parse(
     };
 
     let now = jiff::Timestamp::now();
-    app.deprecated_use.record(&served, &user, agent, now);
+    app.deprecated_use.record(&served, &info.subresource, &user, agent, now);
 
     let agent = agent.split('/').next().filter(|agent| !agent.is_empty());
     let manager = query.get("fieldManager").filter(|manager| !manager.is_empty());

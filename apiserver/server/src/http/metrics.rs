@@ -1,6 +1,10 @@
 //! What /metrics shows, under upstream's names and labels.
 
+use super::Reply;
+use super::in_flight::{Executing, InFlight};
 use foldhash::HashMap;
+use http_body::Body as _;
+use http_body_util::BodyExt as _;
 use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -10,10 +14,18 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Metric, Registry};
 use std::borrow::Cow;
 use std::time::Duration;
+use xebec_metrics::text;
 
 /// In seconds. The SLO rules of kube-prometheus select the buckets 1, 5 and 30.
 const DURATION_BUCKETS: [f64; 15] =
     [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0];
+/// Those of the SLI, and those that upstream promises for the whole duration.
+const WHOLE_DURATION_BUCKETS: [f64; 28] = [
+    0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.2, 0.25, 0.4, 0.5, 0.6, 0.8, 1.0, 1.25, 1.5, 2.0, 3.0, 4.0, 5.0,
+    6.0, 8.0, 10.0, 15.0, 20.0, 30.0, 45.0, 60.0,
+];
+/// In bytes.
+const SIZE_BUCKETS: [f64; 7] = [1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9];
 
 /// What a request was for.
 #[derive(Clone, Debug, Default, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -47,13 +59,50 @@ struct ResponseLabels {
     request: RequestLabels,
 }
 
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+struct DurationLabels {
+    dry_run: &'static str,
+    #[prometheus(flatten)]
+    request: RequestLabels,
+}
+
+impl ResponseLabels {
+    fn without_code(&self) -> DurationLabels {
+        DurationLabels { dry_run: self.dry_run, request: self.request.clone() }
+    }
+}
+
+/// A response that is being sent. It is recorded when its body is dropped.
+struct Streaming {
+    bytes: usize,
+    sizes: Option<Histogram>,
+    long_running: Option<Gauge>,
+}
+
+impl Streaming {
+    fn add(&mut self, bytes: usize) {
+        self.bytes += bytes;
+    }
+}
+
+impl Drop for Streaming {
+    fn drop(&mut self) {
+        if let Some(sizes) = &self.sizes {
+            sizes.observe(self.bytes as f64);
+        }
+        if let Some(long_running) = &self.long_running {
+            long_running.dec();
+        }
+    }
+}
+
 struct Series {
     requests: Counter,
     /// The whole durations, and those of the SLI.
     durations: Option<(Histogram, Histogram)>,
 }
 
-type Durations = Family<RequestLabels, Histogram, fn() -> Histogram>;
+type Histograms<Labels = RequestLabels> = Family<Labels, Histogram, fn() -> Histogram>;
 type Gauges<const N: usize> = Family<[(&'static str, String); N], Gauge>;
 
 /// Counters of an API server.
@@ -63,8 +112,12 @@ pub struct Metrics {
     terminations: Family<ResponseLabels, Counter>,
     /// The series of each label set of `requests`. A family cannot list them, and is slower to search.
     series: Mutex<HashMap<ResponseLabels, Series>>,
-    durations: Durations,
-    sli_durations: Durations,
+    durations: Histograms<DurationLabels>,
+    sli_durations: Histograms,
+    response_sizes: Histograms,
+    long_running: Family<RequestLabels, Gauge>,
+    reads: InFlight,
+    writes: InFlight,
     build: Gauges<3>,
     objects: Gauges<2>,
     executing: Gauges<1>,
@@ -90,7 +143,9 @@ impl Metrics {
         let build =
             register(&mut registry, "kubernetes_build_info", "The version that is served", Gauges::<3>::default());
 
-        let durations = || Durations::new_with_constructor(|| Histogram::new(DURATION_BUCKETS));
+        let whole = Histograms::<DurationLabels>::new_with_constructor(|| Histogram::new(WHOLE_DURATION_BUCKETS));
+        let sli: Histograms = Histograms::new_with_constructor(|| Histogram::new(DURATION_BUCKETS));
+        let sizes: Histograms = Histograms::new_with_constructor(|| Histogram::new(SIZE_BUCKETS));
         let own = registry.sub_registry_with_prefix("apiserver");
         Self {
             build,
@@ -101,18 +156,12 @@ impl Metrics {
                 "Requests that were shed or timed out",
                 Family::default(),
             ),
-            durations: register(
-                own,
-                "request_duration_seconds",
-                "Durations of requests but long-running ones",
-                durations(),
-            ),
-            sli_durations: register(
-                own,
-                "request_sli_duration_seconds",
-                "The same without queues and webhooks",
-                durations(),
-            ),
+            durations: register(own, "request_duration_seconds", "Durations of requests but long-running ones", whole),
+            sli_durations: register(own, "request_sli_duration_seconds", "The same without queues and webhooks", sli),
+            response_sizes: register(own, "response_sizes", "Bytes of the responses to reads", sizes),
+            long_running: register(own, "longrunning_requests", "Responses that are streams", Family::default()),
+            reads: InFlight::new(),
+            writes: InFlight::new(),
             objects: register(own, "storage_objects", "Objects in each running watch cache", Family::default()),
             executing: register(
                 own,
@@ -174,11 +223,45 @@ impl Metrics {
         series.requests.inc();
 
         if let Some(duration) = outcome.duration {
-            let of = |family: &Durations| family.get_or_create(&labels.request).clone();
-            let (whole, sli) = series.durations.get_or_insert_with(|| (of(&self.durations), of(&self.sli_durations)));
+            let (whole, sli) = series.durations.get_or_insert_with(|| {
+                let whole = self.durations.get_or_create_owned(&labels.without_code());
+                (whole, self.sli_durations.get_or_create_owned(&labels.request))
+            });
             whole.observe(duration.as_secs_f64());
             sli.observe(duration.saturating_sub(outcome.waited).as_secs_f64());
         }
+    }
+
+    /// Counts a request as being executed, until the result is dropped.
+    pub fn execute(&self, is_write: bool) -> Executing<'_> {
+        if is_write { self.writes.enter() } else { self.reads.enter() }
+    }
+
+    /// Measures the response to a read, and counts a long-running one until its body ends.
+    pub fn follow(&self, request: &RequestLabels, is_long_running: bool, reply: Reply) -> Reply {
+        let is_read = matches!(request.verb, "GET" | "LIST");
+        let sizes = is_read.then(|| self.response_sizes.get_or_create_owned(request));
+
+        // Such a body stays as it is, and so keeps its Content-Length.
+        if let Some(bytes) = reply.body().size_hint().exact() {
+            if let Some(sizes) = sizes {
+                sizes.observe(bytes as f64);
+            }
+            return reply;
+        }
+
+        let long_running = is_long_running.then(|| self.long_running.get_or_create_owned(request));
+        if let Some(gauge) = &long_running {
+            gauge.inc();
+        }
+        let mut streaming = Streaming { bytes: 0, sizes, long_running };
+        reply.map(|body| {
+            let counted = body.map_frame(move |frame| {
+                streaming.add(frame.data_ref().map_or(0, bytes::Bytes::len));
+                frame
+            });
+            counted.boxed_unsync()
+        })
     }
 
     /// Records the Kubernetes version that is served.
@@ -195,7 +278,9 @@ impl Metrics {
         for (labels, _) in self.series.lock().extract_if(|labels, _| is_gone(labels)) {
             self.requests.remove(&labels);
             self.terminations.remove(&labels);
-            self.durations.remove(&labels.request);
+            self.durations.remove(&labels.without_code());
+            self.response_sizes.remove(&labels.request);
+            self.long_running.remove(&labels.request);
             self.sli_durations.remove(&labels.request);
         }
     }
@@ -207,7 +292,14 @@ impl Metrics {
             self.objects.get_or_create(&[("prefix", prefix), ("resource", resource)]).set(count(size));
         }
 
+        let name = "apiserver_current_inflight_requests";
+        let mut in_flight = text::header(name, "gauge", "The most requests that ran at once in the last second.");
+        for (kind, requests) in [("mutating", &self.writes), ("readOnly", &self.reads)] {
+            in_flight += &text::sample(name, &[("request_kind", kind)], requests.recent_peak());
+        }
+
         xebec_metrics::encode(&["aggregator_", "apiserver_", "xebec_"])
+            + &in_flight
             + &xebec_metrics::encode_registry(&self.registry)
     }
 }
@@ -215,6 +307,28 @@ impl Metrics {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_stream_is_counted_while_it_lasts_and_a_list_by_all_its_bytes() {
+        let metrics = Metrics::new();
+        let follow = |verb, is_long_running| {
+            let chunks = futures::stream::iter(["abc", "de"].map(bytes::Bytes::from));
+            let labels = RequestLabels { verb, ..RequestLabels::default() };
+            metrics.follow(&labels, is_long_running, Reply::new(crate::http::stream_body(chunks)))
+        };
+        let value = |name: &str| {
+            let text = metrics.render(std::iter::empty());
+            text.lines().find(|line| line.starts_with(name)).unwrap().rsplit(' ').next().unwrap().to_owned()
+        };
+
+        let watch = follow("WATCH", true);
+        assert_eq!(value("apiserver_longrunning_requests"), "1");
+        drop(watch);
+        assert_eq!(value("apiserver_longrunning_requests"), "0");
+
+        follow("LIST", false).into_body().collect().await.unwrap();
+        assert_eq!(value("apiserver_response_sizes_sum"), "5.0");
+    }
 
     #[test]
     fn a_deleted_resource_leaves_no_series() {

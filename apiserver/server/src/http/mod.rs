@@ -5,6 +5,7 @@ mod chunked;
 mod client_certificate;
 mod error;
 mod exchange;
+mod in_flight;
 mod listener;
 mod metrics;
 mod reply;

@@ -5,6 +5,9 @@ use crate::http::{Reply, bytes_reply, text_reply};
 use http::StatusCode;
 use xebec_apiserver_core::request::Query;
 
+static CHECKS: xebec_metrics::Counter =
+    xebec_metrics::Counter::new("kubernetes_healthchecks_total", "Health checks that probes have run");
+
 /// The name of a check and its result.
 type Check = (&'static str, Result<(), &'static str>);
 
@@ -40,6 +43,7 @@ pub async fn slis(app: &App) -> Reply {
     for probe in ["healthz", "livez", "readyz"] {
         text += &gauges(probe, &run_checks(app, probe).await);
     }
+    text += &xebec_metrics::encode_families(&["kubernetes_healthchecks"]);
     bytes_reply(StatusCode::OK, super::METRICS_CONTENT_TYPE, text)
 }
 
@@ -57,6 +61,9 @@ pub async fn health(app: &App, path: &str, query: &Query) -> Reply {
     let path = path.trim_matches('/');
     let (probe, only) = path.split_once('/').map_or((path, None), |(probe, name)| (probe, Some(name)));
     let mut checks = run_checks(app, probe).await;
+    for (name, result) in checks.iter().filter(|(name, _)| only.is_none_or(|only| only == *name)) {
+        CHECKS.inc(&[("name", name), ("status", if result.is_ok() { "success" } else { "error" }), ("type", probe)]);
+    }
 
     if let Some(only) = only {
         return match checks.iter().find(|(name, _)| *name == only) {

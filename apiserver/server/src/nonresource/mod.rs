@@ -25,6 +25,9 @@ use xebec_apiserver_core::cluster_version::published_features;
 use xebec_apiserver_core::request::RequestInfo;
 use zpages::Zpages;
 
+/// Well below the timeout of a scrape.
+const STORAGE_SIZE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
+
 /// Prometheus 3 rejects a scrape whose content type has no version.
 const METRICS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
 /// Paths listed at the root.
@@ -109,7 +112,7 @@ pub async fn serve(
         zpages::STATUSZ if zpages::paths(features()).contains(&zpages::STATUSZ) => {
             pages.zpages.statusz(features(), headers)
         }
-        "/metrics" => Ok(metrics(app)),
+        "/metrics" => Ok(metrics(app).await),
         "/metrics/slis" => Ok(health::slis(app).await),
         "/api" | "/apis" => discovery().await?.groups(path, headers),
         "/openapi/v2" => openapi::v2(objects, &app.aggregator, &pages.openapi, headers).await,
@@ -152,12 +155,24 @@ fn version(app: &App) -> Reply {
     json_reply(StatusCode::OK, &version)
 }
 
-fn metrics(app: &App) -> Reply {
+/// Empty while the store does not respond, which is when the other metrics matter most.
+async fn storage_size(app: &App) -> String {
+    let Ok(Ok(bytes)) = tokio::time::timeout(STORAGE_SIZE_TIMEOUT, app.objects.store.size_bytes()).await else {
+        return String::new();
+    };
+
+    let name = "apiserver_storage_size_bytes";
+    xebec_metrics::text::header(name, "gauge", "Size of a store member's database.")
+        + &xebec_metrics::text::sample(name, &[("storage_cluster_id", "etcd-0")], bytes)
+}
+
+async fn metrics(app: &App) -> Reply {
+    let further = storage_size(app).await + &crate::admission::encode_step_metrics();
     app.metrics.set_release(app.objects.registry.features().release);
     app.metrics.set_flow_control(app.fairness.usage(), app.fairness.nominal_seats());
     let caches =
         app.objects.caches.sizes().into_iter().map(|(prefix, size)| (prefix.clone(), resource_of(&prefix), size));
-    bytes_reply(StatusCode::OK, METRICS_CONTENT_TYPE, app.metrics.render(caches))
+    bytes_reply(StatusCode::OK, METRICS_CONTENT_TYPE, app.metrics.render(caches) + &further)
 }
 
 /// The resource whose keys have this prefix: `/registry/pods/`, or `/registry/example.com/widgets/`.

@@ -256,6 +256,13 @@ impl Store {
         Ok(alarms.iter().any(|alarm| alarm.contains("alarm:NOSPACE")))
     }
 
+    /// The size of one member's database.
+    pub async fn size_bytes(&self) -> Result<i64, StoreError> {
+        let mut client = MaintenanceClient::new(self.channel().1);
+        let status = within_timeout(self.timeouts.attempt(), StatusRequest {}, |request| client.status(request)).await;
+        Ok(status.map_err(|status| StoreError::Unavailable(status.message().to_owned()))?.db_size)
+    }
+
     /// Whether a progress notification means that all events up to it have been sent. etcd before 3.4.25 and 3.5.8 sends it
     /// too early (etcd issue 15220), and upstream does not rely on those versions' either.
     pub async fn has_exact_progress(&self) -> Result<bool, StoreError> {

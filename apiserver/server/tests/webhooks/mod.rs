@@ -218,6 +218,8 @@ async fn a_broken_webhook_fails_by_its_policy_and_can_always_be_deleted() {
         r#"apiserver_admission_webhook_fail_open_count{name="broken.example.com",type="admit"}"#,
         r#"apiserver_admission_webhook_rejection_count{error_type="calling_webhook_error",name="broken.example.com""#,
         "# TYPE apiserver_request_total counter",
+        r#"apiserver_admission_step_admission_duration_seconds_count{operation="CREATE",rejected="true",type="admit"}"#,
+        r#"_count{name="MutatingAdmissionWebhook",operation="CREATE",rejected="true",type="admit"}"#,
     ] {
         assert!(metrics.as_str().unwrap().contains(line), "{line}");
     }

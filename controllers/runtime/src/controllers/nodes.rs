@@ -27,6 +27,7 @@ use crate::{
     execute::Executor,
     indexes::{NODE, TERMINATED},
     informers::NODE_LEASES,
+    workload_metrics,
 };
 
 /// How long computed zone states are reused, so that many unhealthy nodes do not each count all nodes.
@@ -39,6 +40,7 @@ pub(crate) static LIFECYCLE: Controller = Controller {
     name: "node-lifecycle-controller",
     synced: synced!(nodes, leases, pods),
     wake: |context, queue| {
+        workload_metrics::follow_nodes(context);
         context.informers.nodes.feed(queue);
         // A lease renewal enqueues nothing: the node's timer reads it. A pod that becomes ready on an unreachable node
         // is marked not ready again.

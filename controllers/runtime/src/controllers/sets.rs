@@ -11,7 +11,7 @@ use crate::{
     context::Context,
     engine::{Controller, Decide},
     informers::{Informers, owner_key},
-    injected_bugs,
+    injected_bugs, workload_metrics,
 };
 
 /// Runs one pod of each DaemonSet on every eligible node.
@@ -153,9 +153,10 @@ fn skip_existing_revision(informers: &Informers, set: &ObjectKey, mut actions: V
 
 /// Runs each Job's pods until it completes or fails.
 pub(crate) static JOB: Controller = Controller {
-    name: "job-controller",
+    name: workload_metrics::JOB_CONTROLLER,
     synced: synced!(jobs, pods),
     wake: |context, queue| {
+        workload_metrics::follow_jobs(context);
         context.informers.jobs.feed(queue);
         wake_by_pods(
             context,
@@ -229,6 +230,7 @@ pub(crate) static CRON_JOB: Controller = Controller {
     name: "cronjob-controller",
     synced: synced!(cron_jobs, jobs),
     wake: |context, queue| {
+        workload_metrics::follow_scheduled_jobs(context);
         let cron_jobs = queue.clone();
         context.informers.cron_jobs.on_change(move |change| {
             let edit = change.old.as_ref().zip(change.new.as_ref());

@@ -79,6 +79,8 @@ async fn each_profile_schedules_its_own_pods_and_has_its_own_metrics() {
     for series in [
         "scheduler_schedule_attempts_total{profile=\"packing\",result=\"scheduled\"} 1",
         "scheduler_pending_pods{queue=\"gated\"} 1",
+        "point_duration_seconds_count{extension_point=\"Bind\",profile=\"packing\",status=\"Success\"}",
+        "scheduler_queue_incoming_pods_total{event=\"UnscheduledPodAdd\",queue=\"active\"}",
     ] {
         eventually(series, async || scheduler.scrape("/metrics").await.contains(series).then_some(())).await;
     }

@@ -106,6 +106,8 @@ impl State {
             PodState::Pending if !inner.is_leading() || inner.assumed.contains_key(&uid) => {}
             PodState::Pending => {
                 if !inner.queue.contains(&key) || change.old.as_ref().is_none_or(|old| affects_scheduling(old, pod)) {
+                    let event = if inner.queue.contains(&key) { "UnscheduledPodUpdate" } else { "UnscheduledPodAdd" };
+                    crate::metrics::count_incoming(event, "active");
                     inner.enqueue(&key, pod);
                 }
             }
