@@ -8,11 +8,7 @@ use nix::sys::signal::Signal;
 use xebec_chaos_core::diagnosis::verdict::Culprit;
 use xebec_chaos_disk::Conditions;
 
-use super::{
-    certificates::Defect,
-    injection::{Injection, Machine},
-    objects::Endpoint,
-};
+use super::{certificates::Defect, injection::Injection, objects::Endpoint};
 use crate::installed::{host::VIRTUAL_IP, testbed::workloads};
 
 const DAY_SECONDS: i64 = 86_400;
@@ -184,7 +180,7 @@ impl Fault {
             Self::ForwardingFiltered => injection.filter(node, "forward", &["meta nfproto ipv4"]),
             Self::PodRoutesBlackholed => injection.blackhole_pods(node),
             Self::DnsFiltered => injection.filter(node, "prerouting", &["udp dport 53", "tcp dport 53"]),
-            Self::RulesetFlushed => node.run("nft flush ruleset").map(|()| node.culprit()),
+            Self::RulesetFlushed => injection.flush_ruleset(node),
 
             Self::WebhookWithoutPods => injection.guard_pods("validating", Endpoint::ServiceWithoutPods),
             Self::WebhookRefuses => injection.guard_pods("mutating", Endpoint::ClosedPort),

@@ -158,6 +158,14 @@ impl<'run> Injection<'run> {
         Ok(host.culprit())
     }
 
+    pub fn flush_ruleset(&mut self, node: &'run Node) -> Result<Culprit> {
+        node.run("nft flush ruleset")?;
+        // It writes all its rules when it starts.
+        let agent = self.testbed.nodes.agent(node);
+        self.on_heal(move || agent.kill());
+        Ok(node.culprit())
+    }
+
     pub fn stop_forwarding(&mut self, node: &'run Node) -> Result<Culprit> {
         node.run("sysctl -w net.ipv4.ip_forward=0")?;
         self.on_heal(|| node.run("sysctl -w net.ipv4.ip_forward=1"));

@@ -159,14 +159,10 @@ impl Round<'_> {
         Ok(outcome)
     }
 
-    /// A finding that is left over would come before that of the next fault.
+    /// A finding that is left over would come before that of the next fault. Some need the operator, as after a wrong clock.
     fn wait_until_healthy(&self) -> Result<()> {
-        self.testbed.wait_until_served(STEP_MAX).context("the clients are not served")?;
-        self.testbed.cluster.retry(STEP_MAX, || {
-            for Status { master, findings } in self.testbed.statuses()? {
-                ensure!(findings.is_empty(), "all clients are served, but {master} says: {}", findings.join(" "));
-            }
-            Ok(())
-        })
+        crate::installed::operator::follow_advice(self.testbed.cluster)?;
+        self.testbed.nodes.copy_credentials(&self.testbed.cluster.hosts[0])?;
+        self.testbed.wait_until_served(STEP_MAX).context("the clients are not served")
     }
 }
