@@ -3,6 +3,7 @@
 
 mod secure;
 mod server;
+mod slis;
 
 pub use secure::{SecureServingError, SecureServingFlags};
 pub use server::{Health, HealthError, start};

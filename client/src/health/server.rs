@@ -17,6 +17,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::secure::Security;
+use super::slis::ProbeCounts;
 
 /// Concurrent connections; more wait to be accepted.
 const CONNECTIONS_MAX: usize = 64;
@@ -31,6 +32,12 @@ pub trait Health: Send + Sync + 'static {
     /// Its metrics in the text format of Prometheus.
     fn metrics(&self) -> String {
         String::new()
+    }
+
+    /// The scheduler's `/metrics/resources`.
+    #[doc(hidden)]
+    fn resource_metrics(&self) -> Option<String> {
+        None
     }
 
     /// The response to `/healthz`, `/livez` or `/readyz`.
@@ -61,6 +68,7 @@ impl HealthError {
 struct Server {
     health: Arc<dyn Health>,
     security: Option<Security>,
+    probes: ProbeCounts,
 }
 
 /// Starts answering on `address` until `stop`; returns once it listens.
@@ -85,7 +93,7 @@ pub(super) async fn listen(
     tokio::spawn(async move {
         tokio::select! {
             () = stop.cancelled() => {}
-            () = accept(listener, Arc::new(Server { health, security })) => {}
+            () = accept(listener, Arc::new(Server { health, security, probes: ProbeCounts::default() })) => {}
         }
     });
     Ok(bound)
@@ -145,9 +153,13 @@ impl Server {
 
         match path {
             "/healthz" | "/livez" | "/readyz" => {
-                self.health.check(path, head.uri.query().is_some_and(|query| query.contains("verbose")))
+                let response = self.health.check(path, head.uri.query().is_some_and(|query| query.contains("verbose")));
+                self.probes.record(path, response.0);
+                response
             }
             "/metrics" => (StatusCode::OK, self.health.metrics()),
+            "/metrics/slis" => (StatusCode::OK, self.probes.encode(&*self.health)),
+            "/metrics/resources" if let Some(text) = self.health.resource_metrics() => (StatusCode::OK, text),
             _ => (StatusCode::NOT_FOUND, "404 page not found\n".to_owned()),
         }
     }

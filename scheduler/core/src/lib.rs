@@ -90,6 +90,7 @@ pub mod internal {
     pub use crate::hints::{ClusterEvent, NodeRoom, QueueingHint};
     pub use crate::pod::{affects_scheduling, is_gated, profile_name};
     pub use crate::reason::Reason;
+    pub use crate::resources::{declared_limits, declared_requests};
     pub use xebec_cached_pod::CachedPod;
 }
 

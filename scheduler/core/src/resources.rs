@@ -110,6 +110,34 @@ pub(crate) fn held_requests(pod: &CachedPod) -> Resources {
     held(pod, |_, requests| requests)
 }
 
+/// The requests in a pod's spec, whatever its node has granted.
+pub fn declared_requests(pod: &CachedPod) -> Resources {
+    let mut total = effective(&pod.spec, container_requests);
+    if let Some(pod_level) = pod.spec.resources.as_ref().and_then(|resources| resources.requests.as_ref()) {
+        set_pod_level(&mut total, &[pod_level]);
+    }
+    if let Some(overhead) = &pod.spec.overhead {
+        total.add(&Resources::from_list(overhead));
+    }
+    total
+}
+
+/// The limits in a pod's spec. Overhead raises only those that are set (upstream `PodLimits`).
+pub fn declared_limits(pod: &CachedPod) -> Resources {
+    let mut total = effective(&pod.spec, |container| {
+        let limits = container.resources.as_ref().and_then(|resources| resources.limits.as_ref());
+        limits.map(Resources::from_list).unwrap_or_default()
+    });
+    if let Some(pod_level) = pod.spec.resources.as_ref().and_then(|resources| resources.limits.as_ref()) {
+        set_pod_level(&mut total, &[pod_level]);
+    }
+    if let Some(overhead) = &pod.spec.overhead {
+        let raise = |limit: i64, overhead| if limit > 0 { limit.saturating_add(overhead) } else { limit };
+        total.combine(&Resources::from_list(overhead), raise);
+    }
+    total
+}
+
 /// CPU and memory as scoring counts them: an absent request counts as a small one, an explicit 0 as 0.
 pub(crate) fn scored_requests(pod: &CachedPod) -> (i64, i64) {
     let total = held(pod, |container, mut requests| {

@@ -9,6 +9,7 @@ mod bind;
 mod devices;
 mod flags;
 mod metrics;
+mod pod_resources;
 mod run;
 mod state;
 mod term;

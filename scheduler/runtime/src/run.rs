@@ -145,7 +145,7 @@ impl Scheduler {
         let informers = Informers::start(caches, client, stop);
         let state = State::new(names, config.backoff);
         state.follow(&pods, &informers);
-        let status = Arc::new(Status { synced: AtomicBool::new(false), metrics, state });
+        let status = Arc::new(Status { synced: AtomicBool::new(false), metrics, state, pods: pods.clone() });
         Self { config, feature_flags: FeatureFlags::default(), pods, informers, status }
     }
 
@@ -198,6 +198,7 @@ struct Status {
     synced: AtomicBool,
     metrics: Arc<Metrics>,
     state: Arc<State>,
+    pods: Cache<CachedPod>,
 }
 
 impl Health for Status {
@@ -207,6 +208,12 @@ impl Health for Status {
 
     fn metrics(&self) -> String {
         self.metrics.encode(&self.state.sizes())
+    }
+
+    /// Only the leader has series, so that a sum over all masters counts each pod once.
+    fn resource_metrics(&self) -> Option<String> {
+        let pods = if self.metrics.leading.get() == 1 { self.pods.list() } else { Vec::new() };
+        Some(crate::pod_resources::encode(&pods))
     }
 }
 

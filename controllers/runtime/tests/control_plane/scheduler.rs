@@ -84,6 +84,11 @@ async fn each_profile_schedules_its_own_pods_and_has_its_own_metrics() {
     ] {
         eventually(series, async || scheduler.scrape("/metrics").await.contains(series).then_some(())).await;
     }
+    assert!(scheduler.scrape("/metrics/resources").await.contains(r#"node="n1",pod="first""#));
+    assert!(
+        scheduler.scrape("/metrics/slis").await.contains(r#"kubernetes_healthcheck{name="readyz",type="readyz"} 1"#)
+    );
+
     plane.patch(&format!("{PODS}/gated"), json!({ "spec": { "schedulingGates": null } })).await;
     assert!(decision(&plane, "gated").await.is_some());
 }
