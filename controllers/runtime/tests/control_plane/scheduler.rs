@@ -79,9 +79,16 @@ async fn each_profile_schedules_its_own_pods_and_has_its_own_metrics() {
     for series in [
         "scheduler_schedule_attempts_total{profile=\"packing\",result=\"scheduled\"} 1",
         "scheduler_pending_pods{queue=\"gated\"} 1",
+        "point_duration_seconds_count{extension_point=\"Bind\",profile=\"packing\",status=\"Success\"}",
+        "scheduler_queue_incoming_pods_total{event=\"UnscheduledPodAdd\",queue=\"active\"}",
     ] {
         eventually(series, async || scheduler.scrape("/metrics").await.contains(series).then_some(())).await;
     }
+    assert!(scheduler.scrape("/metrics/resources").await.contains(r#"node="n1",pod="first""#));
+    assert!(
+        scheduler.scrape("/metrics/slis").await.contains(r#"kubernetes_healthcheck{name="readyz",type="readyz"} 1"#)
+    );
+
     plane.patch(&format!("{PODS}/gated"), json!({ "spec": { "schedulingGates": null } })).await;
     assert!(decision(&plane, "gated").await.is_some());
 }
