@@ -106,8 +106,9 @@ async fn the_next_candidate_leads_as_soon_as_the_leaders_server_is_dead_and_the_
     let mut second = enter(&store, &candidacy(SERVER, &stop), &stop);
     let held = listener.accept().await.expect("the waiting candidate's server probes it");
     drop((listener, held));
-    assert!(until_leading(&mut second).await.create_revision > fence.create_revision);
-    while first.recv().await.expect("it is told") != Line::Lost {}
+    let is_told = async { while first.recv().await.expect("it is told") != Line::Lost {} };
+    let (next, ()) = tokio::join!(until_leading(&mut second), is_told);
+    assert!(next.create_revision > fence.create_revision);
     stop.cancel();
 }
 
