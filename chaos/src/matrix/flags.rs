@@ -60,6 +60,14 @@ pub struct MatrixFlags {
 }
 
 impl MatrixFlags {
+    /// clap waives `requires` beside a flag that conflicts with the required one, such as `--time`.
+    pub(crate) fn validate(&self) -> Result<()> {
+        let is_given =
+            self.victim.is_some() || self.cell_time.is_some() || self.jobs.is_some() || self.etcd_results.is_some();
+        ensure!(self.is_chosen || !is_given, "--victim, --cell-time, --jobs and --etcd-results need --matrix");
+        Ok(())
+    }
+
     pub(super) fn store_cell_time(&self) -> Result<Duration> {
         self.cell_time(STORE_CELL_TIME)
     }

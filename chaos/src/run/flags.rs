@@ -325,7 +325,7 @@ impl Flags {
             let is_defined = self.fault_command.iter().any(|own| own.name == *name);
             ensure!(is_defined, "--fault-keeps-quorum names {name}, but no --fault-command does");
         }
-        Ok(())
+        self.matrix.validate()
     }
 
     pub(super) fn members(&self) -> u8 {
@@ -474,6 +474,7 @@ mod tests {
             &["--matrix", "--fault-command=a=b"],
             &["--matrix", "--installed", "--jobs=2"],
             &["--victim=leader"],
+            &["--victim=leader", "--time=1m"],
             &["--diagnosis"],
             &["--installed", "--harm-time=10s"],
             &["--installed", "--diagnosis", "--time=1m"],

@@ -26,7 +26,6 @@ const SAME_SECOND_MAX: usize = 16;
 /// # Errors
 /// Something was violated or left undecided, or the run could not be made.
 pub(super) async fn run(flags: &Flags, stop: &CancellationToken) -> Result<()> {
-    flags.validate()?;
     if let Some(listing) = flags.listing() {
         print!("{listing}");
         return Ok(());

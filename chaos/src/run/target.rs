@@ -13,6 +13,9 @@ impl Flags {
     /// # Errors
     /// Something was violated or left undecided, or the run could not be made.
     pub fn run(self, stop: CancellationToken) -> LocalBoxFuture<'static, Result<()>> {
+        if let Err(error) = self.validate() {
+            return std::future::ready(Err(error)).boxed_local();
+        }
         if self.installed {
             let slow = self.slow.clone();
             return installed::run(self, slow, stop).boxed_local();

@@ -3,12 +3,14 @@
 //! The runner's probe writes through every member in turn, to keys that name it. A member that [must serve](super::quorum) has the
 //! [bound on an outage](super::availability) to itself. And once a fault has lasted beyond that bound, the member's writes must be
 //! quick again: a leader that keeps stalling lets some write through all the time.
+//!
+//! A user's own fault does not say whom it strikes. If it keeps the quorum, any majority of the members must serve.
 
 use std::{collections::BTreeMap, ops::Range};
 
 use super::{
     availability::{length_without_stalls, long_outages, seconds},
-    quorum::spans_excused,
+    quorum::{COMMAND_DETAIL, spans_excused},
 };
 use crate::{
     history::{Action, Fault, FaultPhase, History, Operation, settings::RunSettings},
@@ -60,6 +62,8 @@ pub(super) fn check(history: &History, settings: &RunSettings) -> Verdict {
         }
     }
 
+    violations.extend(history.faults.iter().filter_map(|fault| majority_outage(fault, &by_member, history, settings)));
+
     let writes = by_member.values().map(Vec::len).sum();
     let summary = format!(
         "{writes} writes through {} members; outages of at most {}, and a median of {} late in a fault",
@@ -68,6 +72,40 @@ pub(super) fn check(history: &History, settings: &RunSettings) -> Verdict {
         seconds(settings.outage_max / MEDIAN_PART),
     );
     Verdict::new("each-member", writes, summary, violations)
+}
+
+/// Whether more than a minority served nothing for the bound, during a user's fault that keeps the quorum.
+fn majority_outage(
+    begin: &Fault,
+    by_member: &BTreeMap<usize, Vec<&Operation>>,
+    history: &History,
+    settings: &RunSettings,
+) -> Option<Violation> {
+    let keeps_quorum = begin.detail == COMMAND_DETAIL && !settings.faults_without_quorum.contains(&begin.name);
+    // A run on fewer endpoints cannot tell a majority.
+    if begin.phase != FaultPhase::Begin || !keeps_quorum || by_member.len() < settings.members {
+        return None;
+    }
+    let end = history.faults.iter().find(|fault| fault.id == begin.id && fault.phase == FaultPhase::End)?;
+
+    let starts = by_member.values().flatten().filter(|write| (begin.time..end.time).contains(&write.invoked));
+    starts.copied().find_map(|first| {
+        let window = first.invoked..first.invoked.saturating_add(settings.outage_max);
+        if window.end > end.time || length_without_stalls(&window, history) < settings.outage_max {
+            return None;
+        }
+
+        let is_served =
+            |write: &&Operation| write.answer().is_some() && write.completed.is_some_and(|at| window.contains(&at));
+        let serving = by_member.values().filter(|writes| writes.iter().any(is_served)).count();
+        let explanation = format!(
+            "only {serving} of {} members served for {} during {}, which keeps the quorum",
+            by_member.len(),
+            seconds(settings.outage_max),
+            begin.name,
+        );
+        (serving <= by_member.len() / 2).then(|| Violation::of("unavailable", explanation, &[first]))
+    })
 }
 
 /// Whether a member's writes were slow in the part of a fault that lies beyond the bound.
@@ -118,10 +156,20 @@ mod tests {
 
     /// The anomalies of a minute in which m2's writes take `wait` `during` these seconds, or time out.
     fn anomalies(during: Range<u64>, wait: Option<u64>, fault: Option<(&str, &str, Range<u64>)>) -> Vec<String> {
+        anomalies_of(&[1], during, wait, fault)
+    }
+
+    /// The same for these members, counted from 0.
+    fn anomalies_of(
+        members: &[usize],
+        during: Range<u64>,
+        wait: Option<u64>,
+        fault: Option<(&str, &str, Range<u64>)>,
+    ) -> Vec<String> {
         let write = |second: u64, member: usize| {
             let action = Action::Write { key: probe_key(member, 0), value: 1 };
             let begin = second * SECOND;
-            match if member == 1 && during.contains(&second) { wait } else { Some(1) } {
+            match if members.contains(&member) && during.contains(&second) { wait } else { Some(1) } {
                 Some(wait) => ok(0, begin, begin + wait, action, Answer::default()),
                 None => unknown(0, begin, begin + SECOND, action),
             }
@@ -150,6 +198,15 @@ mod tests {
 
         assert!(anomalies(10..42, None, Some(("kill-one", "m2", 10..28))).is_empty());
         assert_eq!(anomalies(10..45, None, Some(("kill-one", "m2", 10..28))), ["unavailable"]);
+    }
+
+    #[test]
+    fn a_majority_must_serve_during_a_users_fault_that_keeps_the_quorum() {
+        let own = || Some(("reboot", COMMAND_DETAIL, 10..30));
+
+        assert!(anomalies_of(&[1], 10..30, None, own()).is_empty());
+        assert!(anomalies_of(&[1, 2], 10..18, None, own()).is_empty());
+        assert_eq!(anomalies_of(&[1, 2], 10..30, None, own()), ["unavailable"]);
     }
 
     #[test]
