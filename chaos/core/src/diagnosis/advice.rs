@@ -17,6 +17,8 @@ const INSPECTIONS: [&str; 12] = [
     "kubectl logs",
     "kubectl events",
 ];
+/// What follows a command that is the subject of its sentence, as in "if `xebec init` has made a second cluster".
+const VERBS: [&str; 6] = [" has ", " had ", " was ", " is ", " did ", " failed"];
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 /// One thing that the advice says to do. Those without a host are for the host that the finding is about.
@@ -58,6 +60,10 @@ pub enum Repair {
 pub fn repairs(finding: &str, host: Option<&str>) -> Vec<Repair> {
     let mut repairs = Vec::new();
     for (command, after) in quoted(finding) {
+        if VERBS.iter().any(|verb| after.starts_with(verb)) {
+            continue;
+        }
+
         let is_there = after.starts_with(" there")
             || host.is_some_and(|host| after.strip_prefix(" on ").is_some_and(|rest| position(rest, host) == Some(0)));
         let Some(repair) = repair(command, is_there) else { continue };
@@ -131,6 +137,11 @@ mod tests {
                        `kubectl delete pod NAME`, `sysctl -w vm.swappiness=0` or ``.";
 
         assert_eq!(of(finding), []);
+    }
+
+    #[test]
+    fn a_command_that_is_named_as_a_possible_cause_is_no_repair() {
+        assert_eq!(of("m2 does not answer: restart it. If `xebec init` has made it a cluster, see the page."), []);
     }
 
     #[test]
