@@ -202,7 +202,11 @@ impl VirtualIp<'_> {
     /// Whether the API does not respond at the virtual IP, but at another master. That shows this master's own network to work.
     async fn is_holder_unreachable(&self) -> bool {
         let machine = &self.state.machine;
-        let responds = async |address| within(READY_MAX, machine.get(address, "/readyz")).await.is_ok();
+        let responds = async |address| {
+            // Discovery is larger than a packet.
+            let both = async { tokio::try_join!(machine.get(address, "/readyz"), machine.get(address, "/api/v1")) };
+            within(READY_MAX, both).await.is_ok()
+        };
         if responds(self.address).await {
             return false;
         }

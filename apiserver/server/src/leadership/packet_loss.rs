@@ -111,8 +111,15 @@ async fn watch_host(store: Arc<Store>, leader: SocketAddr, own: IpAddr) {
 /// What the leader's host has lost, if a third one did better.
 async fn compare(store: &Store, leader: SocketAddr, own: IpAddr) -> Option<Lost> {
     let page = store.list(PREFIX.as_bytes(), &prefix_end(PREFIX.as_bytes()), CANDIDATES_MAX, 0).await.ok()?;
-    let servers = page.kvs.iter().filter_map(Holder::of).map(|holder| holder.server);
-    let others: BTreeSet<_> = servers.filter(|server| ![leader.ip(), own].contains(&server.ip())).collect();
+    let is_third = |server: &SocketAddr| ![leader.ip(), own].contains(&server.ip());
+    let mut others: BTreeSet<_> = page.kvs.iter().filter_map(Holder::of).map(|it| it.server).filter(is_third).collect();
+
+    // Without a third candidate, two with a bad link between them would depose each other for ever. Not in a full store, where
+    // candidates cannot enter, and so may be missing.
+    if others.is_empty() && store.is_full().await.ok()? {
+        let hosts = store.member_hosts().await.ok()?;
+        others.extend(hosts.into_iter().map(|host| SocketAddr::new(host, leader.port())).filter(is_third));
+    }
     if others.is_empty() {
         return None;
     }

@@ -16,6 +16,7 @@ use crate::backlog::Backlog;
 use crate::encryption::Encryption;
 use bytes::Bytes;
 use hyper_util::rt::TokioIo;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
@@ -26,10 +27,13 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 use tower::ServiceExt as _;
 use xebec_pki::TlsConnector;
+use xebec_proto::etcdserverpb::cluster_client::ClusterClient;
 use xebec_proto::etcdserverpb::kv_client::KvClient;
 use xebec_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use xebec_proto::etcdserverpb::request_op::Request as Op;
-use xebec_proto::etcdserverpb::{CompactionRequest, RangeRequest, RangeResponse, StatusRequest, TxnRequest};
+use xebec_proto::etcdserverpb::{
+    CompactionRequest, MemberListRequest, RangeRequest, RangeResponse, StatusRequest, TxnRequest,
+};
 use xebec_store_write_coalescing::CoalescingStream;
 use xebec_traces::SpanKind;
 
@@ -263,6 +267,17 @@ impl Store {
         let mut client = MaintenanceClient::new(self.channel().1);
         let status = within_timeout(self.timeouts.attempt(), StatusRequest {}, |request| client.status(request)).await;
         Ok(status.map_err(|status| StoreError::Unavailable(status.message().to_owned()))?.db_size)
+    }
+
+    /// The IP addresses in the members' peer URLs.
+    pub async fn member_hosts(&self) -> Result<Vec<IpAddr>, StoreError> {
+        let mut client = ClusterClient::new(self.channel().1);
+        let request = MemberListRequest { linearizable: false };
+        let list = within_timeout(self.timeouts.attempt(), request, |request| client.member_list(request)).await;
+
+        let members = list.map_err(|status| StoreError::Unavailable(status.message().to_owned()))?.members;
+        let host = |url: &String| url.parse::<http::Uri>().ok()?.host()?.trim_matches(['[', ']']).parse().ok();
+        Ok(members.iter().flat_map(|member| &member.peer_ur_ls).filter_map(host).collect())
     }
 
     /// Whether a progress notification means that all events up to it have been sent. etcd before 3.4.25 and 3.5.8 sends it
