@@ -25,7 +25,7 @@ use xebec_client::{Campaign, run_while_responsive};
 use xebec_installer_core::{
     neighbor::Holder,
     settings::VIRTUAL_IP,
-    survey::{MemberStatus, Response},
+    survey::Response,
     virtual_ip::{LIFETIME_MAX, Lifetime},
 };
 
@@ -133,7 +133,7 @@ impl VirtualIp<'_> {
         *self.is_elected.borrow()
     }
 
-    /// Takes the address whenever it is this master's turn, until `resign`.
+    /// Takes the address whenever it is this master's turn. Returns at `resign`, or if this master should resign.
     async fn hold(&self, resign: &CancellationToken) -> Result<()> {
         let interface = Interface::of(self.address)?;
         let index = interface.index();
@@ -148,8 +148,13 @@ impl VirtualIp<'_> {
             let released = self.release(index).await;
             tracing::info!(address = %self.address, "released the virtual IP");
             let conflict = kept.transpose()?.flatten();
-            self.report(conflict.map(|holder| holder.to_string()));
+            self.report(conflict.as_ref().map(ToString::to_string));
             released?;
+
+            // It has given way although it is elected. With its leadership it would take the address back.
+            if conflict.is_none() && self.is_elected() {
+                return Ok(());
+            }
 
             // Clusters of one size may give way together, and must not come back together.
             resign.run_until_cancelled(sleep(rand::random_range(RENEWAL_INTERVAL..HANDOVER_MAX))).await;
@@ -181,9 +186,7 @@ impl VirtualIp<'_> {
         loop {
             sleep(rand::random_range(VACANCY_MIN..VACANCY_MIN * 2)).await;
             let is_announced = neighbors.take_messages()?.claim.is_some();
-
-            let is_full = |status: MemberStatus| status.alarms.iter().any(|alarm| alarm.contains("alarm:NOSPACE"));
-            if !self.store_with_quorum().await.is_some_and(is_full) || self.state.machine.check_ready().await.is_err() {
+            if !self.is_store_full().await || self.state.machine.check_ready().await.is_err() {
                 continue;
             }
 
@@ -217,11 +220,20 @@ impl VirtualIp<'_> {
         !at_virtual_ip && at_others.contains(&true)
     }
 
-    async fn store_with_quorum(&self) -> Option<MemberStatus> {
-        match survey::ask(&self.state.machine, Ipv4Addr::LOCALHOST.into()).await {
-            Response::Status(status) if status.has_quorum => Some(status),
-            _ => None,
-        }
+    /// `false` also without a quorum.
+    async fn is_store_full(&self) -> bool {
+        let Response::Status(status) = survey::ask(&self.state.machine, Ipv4Addr::LOCALHOST.into()).await else {
+            return false;
+        };
+        status.has_quorum && status.alarms.iter().any(|alarm| alarm.contains("alarm:NOSPACE"))
+    }
+
+    /// Whether an elected holder may keep an address that another master asks for.
+    async fn check_entitled(&self) -> Result<()> {
+        self.state.machine.check_ready().await?;
+        // It may be the last candidate, and then nobody can end its leadership.
+        ensure!(!self.is_store_full().await, "the store is full, so no successor can be elected");
+        Ok(())
     }
 
     async fn wait_until_unused(&self, neighbors: &Neighbors) -> Result<()> {
@@ -249,7 +261,7 @@ impl VirtualIp<'_> {
     /// Keeps the address until this master gives way. Returns the host that it was in conflict with, if that is no successor.
     async fn keep(&self, index: u32, neighbors: &Neighbors) -> Result<Option<Holder>> {
         let probed = watch::Sender::new(None);
-        let replaced = wait_until_replaced(probed.subscribe(), || self.state.machine.check_ready());
+        let replaced = wait_until_replaced(probed.subscribe(), || self.check_entitled());
 
         tokio::select! {
             conflict = self.renew(index, neighbors, &probed) => conflict,
@@ -343,7 +355,10 @@ where
 
         unready_at = None;
         if let Err(error) = within(READY_MAX, check_ready()).await {
-            tracing::warn!(error = format!("{error:#}"), "the virtual IP is probed, and this master is not ready");
+            tracing::warn!(
+                error = format!("{error:#}"),
+                "the virtual IP is probed, and this master is not ready to keep it"
+            );
             unready_at = Some(Instant::now());
             probed.mark_unchanged();
         }
