@@ -3,6 +3,7 @@
 //! The lease is long, so that a leader outlasts a slow or absent store; fencing makes that safe. Failover is fast all the same,
 //! because a waiting candidate [revokes](super::failure_detector) the lease of a leader that has failed. A candidate whose API
 //! server cannot serve, or whose process hangs, stops renewing, and so gives way, but only if another one is able to take over.
+//! A leader whose store member's disk has stalled resigns, while that member still passes the revocation on.
 
 use super::abandoned::retry_revocation;
 use super::failure_detector::revoke_when_failed;
@@ -97,7 +98,13 @@ pub async fn campaign(store: Arc<Store>, candidacy: Candidacy, lines: mpsc::Send
     };
 
     // Side by side, so that a slow read or write delays neither a renewal nor a heartbeat.
-    let candidate = Candidate { store: &store, candidacy: &candidacy, lease, leads: AtomicBool::new(false) };
+    let candidate = Candidate {
+        store: &store,
+        candidacy: &candidacy,
+        lease,
+        leads: AtomicBool::new(false),
+        has_rivals: AtomicBool::new(false),
+    };
     let ended = tokio::select! {
         () = stop.cancelled() => Ok(()),
         () = lines.closed() => Ok(()),
@@ -137,6 +144,7 @@ struct Candidate<'a> {
     candidacy: &'a Candidacy,
     lease: LeaseHold,
     leads: AtomicBool,
+    has_rivals: AtomicBool,
 }
 
 impl Candidate<'_> {
@@ -150,7 +158,12 @@ impl Candidate<'_> {
                 return Err(StoreError::Unavailable("the lease could not be renewed in time".into()));
             }
 
-            let is_due = self.leads.load(Ordering::Relaxed) || age >= RENEW_AFTER;
+            let leads = self.leads.load(Ordering::Relaxed);
+            if leads && self.has_rivals.load(Ordering::Relaxed) && self.store.depends_on_stalled_disk() {
+                return Err(StoreError::Unavailable("the disk of this master's store member has stalled".into()));
+            }
+
+            let is_due = leads || age >= RENEW_AFTER;
             // Lines wait here only once the client's HTTP/2 window is full, whose size says for how long it may hang.
             let is_read = lines.capacity() == lines.max_capacity();
             if is_due && is_read && self.candidacy.store_health.is_reachable() {
@@ -233,6 +246,7 @@ impl Candidate<'_> {
         if !page.kvs.iter().any(|kv| kv.create_revision == ours.create_revision) {
             return Err(StoreError::Refused("the candidate's key is gone".into()));
         }
+        self.has_rivals.store(page.kvs.len() > 1, Ordering::Relaxed);
         Ok(page.kvs.into_iter().min_by_key(|kv| kv.create_revision).map(|leader| (leader, page.revision)))
     }
 }

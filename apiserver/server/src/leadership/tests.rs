@@ -81,6 +81,35 @@ async fn a_leader_whose_server_cannot_serve_leads_until_another_candidate_can() 
 }
 
 #[tokio::test]
+async fn a_leader_whose_members_disk_has_stalled_resigns_once_it_has_a_rival() {
+    let (_running, store) = RunningStore::start().await;
+    let stop = CancellationToken::new();
+    let serving = CancellationToken::new();
+    let ours = candidacy(SERVER, &serving);
+    let mut lines = enter(&store, &ours, &stop);
+    until_leading(&mut lines).await;
+
+    // Without renewals, the real member's latencies do not replace these.
+    serving.cancel();
+    let stalled = xebec_proto::Latencies { sync: std::time::Duration::from_secs(3), ..Default::default() };
+    for _ in 0..3 {
+        store.observe(0, Some(&stalled));
+        assert_eq!(lines.recv().await, Some(Line::Alive));
+    }
+
+    // Only a key, so that no failure detector runs.
+    let rival = Txn { puts: vec![(Fence::candidate_key(&ours.name, 1), "rival".into())], ..Txn::default() };
+    store.commit(&rival).await.expect("a response");
+    let mut heartbeats = 0;
+    while lines.recv().await.expect("it is told") != Line::Lost {
+        store.observe(0, Some(&stalled));
+        heartbeats += 1;
+    }
+    assert!(heartbeats < 12, "it has only missed its renewals");
+    stop.cancel();
+}
+
+#[tokio::test]
 async fn a_leader_that_stops_reading_its_heartbeats_is_replaced_before_its_connection_ends() {
     let (_running, store) = RunningStore::start().await;
     let stop = CancellationToken::new();

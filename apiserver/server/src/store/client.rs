@@ -10,6 +10,7 @@
 use super::attempt::within_timeout;
 use super::batched_commits::BatchedCommits;
 use super::epoch::Epoch;
+use super::timeouts::has_stalled_disk;
 use super::txn::{found, op};
 use super::{NO_SPACE, RANGE_SPAN, StoreError, Timeouts};
 use crate::backlog::Backlog;
@@ -19,7 +20,7 @@ use hyper_util::rt::TokioIo;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
@@ -27,6 +28,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 use tower::ServiceExt as _;
 use xebec_pki::TlsConnector;
+use xebec_proto::Latencies;
 use xebec_proto::etcdserverpb::cluster_client::ClusterClient;
 use xebec_proto::etcdserverpb::kv_client::KvClient;
 use xebec_proto::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -105,6 +107,8 @@ pub struct Store {
     /// One for each endpoint.
     pub(super) batches: Vec<Arc<BatchedCommits>>,
     preferred: AtomicUsize,
+    /// Of the member that reported its latencies last.
+    has_stalled_disk: AtomicBool,
     exact_progress: OnceCell<bool>,
     pub(super) epoch: Epoch,
     seen: AtomicI64,
@@ -162,6 +166,7 @@ impl Store {
             timeouts,
             endpoints,
             preferred: AtomicUsize::new(0),
+            has_stalled_disk: AtomicBool::new(false),
             exact_progress: OnceCell::new(),
             epoch,
             seen: AtomicI64::new(0),
@@ -188,6 +193,22 @@ impl Store {
         {
             tracing::info!(from = index, to = next, "failing over to the next store endpoint");
         }
+    }
+
+    /// Adopts the latencies that an endpoint has reported.
+    pub(crate) fn observe(&self, index: usize, latencies: Option<&Latencies>) {
+        self.timeouts.observe(latencies);
+
+        let has_stalled = latencies.is_some_and(has_stalled_disk);
+        self.has_stalled_disk.store(has_stalled, Ordering::Relaxed);
+        if has_stalled {
+            self.turn_from(index);
+        }
+    }
+
+    /// Whether the only endpoint's disk has stalled. That member still serves for a few seconds, from entries in its memory.
+    pub(crate) fn depends_on_stalled_disk(&self) -> bool {
+        self.endpoints.len() == 1 && self.has_stalled_disk.load(Ordering::Relaxed)
     }
 
     /// Reads one key, linearizably; also returns the response's revision.

@@ -50,7 +50,7 @@ impl Store {
         let renewal = async {
             let request = futures::stream::iter([LeaseKeepAliveRequest { id }]);
             let response = LeaseClient::new(channel).lease_keep_alive(request).await?;
-            self.timeouts.observe(Latencies::read(response.metadata()).as_ref());
+            self.observe(index, Latencies::read(response.metadata()).as_ref());
 
             let answer = response.into_inner().message().await?;
             Ok::<_, Status>(answer.is_some_and(|answer| answer.ttl > 0))

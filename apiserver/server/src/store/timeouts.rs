@@ -38,8 +38,8 @@ impl Timeouts {
     pub fn observe(&self, latencies: Option<&Latencies>) {
         let (election_timeout, sync) = latencies
             .map_or((ETCDS_ELECTION_TIMEOUT, Duration::ZERO), |found| (found.election_timeout, found.quorum_sync));
-        let failover = election_timeout * FAILOVER_ELECTION_TIMEOUTS + sync * FAILOVER_SYNCS;
-        self.silence_millis.store(millis(failover.clamp(SILENCE_MIN, SILENCE_MAX)), Ordering::Relaxed);
+        let silence = failover_time(election_timeout, sync).min(SILENCE_MAX);
+        self.silence_millis.store(millis(silence), Ordering::Relaxed);
     }
 
     /// For how long the store, or another master, may be silent and still be working.
@@ -56,6 +56,15 @@ impl Timeouts {
     pub fn request(&self) -> Duration {
         REQUEST_TIMEOUT_MIN.max(self.attempt() * REQUEST_ATTEMPTS)
     }
+}
+
+/// Whether one sync of the reporting member takes longer than a whole failover to the quicker members would.
+pub(super) fn has_stalled_disk(member: &Latencies) -> bool {
+    member.sync > failover_time(member.election_timeout, member.quorum_sync)
+}
+
+fn failover_time(election_timeout: Duration, sync: Duration) -> Duration {
+    (election_timeout * FAILOVER_ELECTION_TIMEOUTS + sync * FAILOVER_SYNCS).max(SILENCE_MIN)
 }
 
 fn millis(time: Duration) -> u64 {
@@ -83,5 +92,22 @@ mod tests {
         assert_eq!(seconds(Some((5_000, 1))), [15, 16, 48]);
         assert_eq!(seconds(None), [5, 6, 18]);
         assert_eq!(seconds(Some((100, 1))), [2, 3, 10]);
+    }
+
+    #[test]
+    fn a_disk_has_stalled_only_if_a_quorums_are_much_quicker() {
+        let has_stalled = |sync_millis, quorum_sync_millis| {
+            has_stalled_disk(&Latencies {
+                election_timeout: Duration::from_millis(400),
+                sync: Duration::from_millis(sync_millis),
+                quorum_sync: Duration::from_millis(quorum_sync_millis),
+                ..Latencies::default()
+            })
+        };
+
+        assert!(has_stalled(2_100, 1));
+        assert!(!has_stalled(1_900, 1));
+        assert!(!has_stalled(3_000, 500), "all disks are slow");
+        assert!(!has_stalled(60_000, 60_000), "the quorum needs this member");
     }
 }
