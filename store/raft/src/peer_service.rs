@@ -40,6 +40,7 @@ use crate::{
     cluster::replaced_history::contradiction,
     components::Components,
     error::RequestFailure,
+    failover::campaign::VOTE_SAVE_KEY,
     lease::renewals::RENEWALS_PER_ROUND_MAX,
     member::Member,
     membership::bootstrap::BootstrapService,
@@ -216,7 +217,10 @@ impl Raft for PeerService {
     async fn pre_vote(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {
         let VoteMessage { vote, last_log_id, .. } = request_with_failpoint(read(request.get_ref())?);
         let response = self.0.campaign.pre_vote(&VoteRequest::new(vote, last_log_id)).await;
-        write(&response_with_failpoint(response.ok_or_else(|| stopped(&RequestFailure::Stopped))?))
+        let mut response = write(&response_with_failpoint(response.ok_or_else(|| stopped(&RequestFailure::Stopped))?))?;
+
+        response.metadata_mut().insert(VOTE_SAVE_KEY, micros(self.0.campaign.vote_save()).into());
+        Ok(response)
     }
 
     async fn transfer_leader(&self, request: Request<Frame>) -> Result<Response<Frame>, Status> {

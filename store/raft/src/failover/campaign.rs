@@ -8,14 +8,19 @@
 //!    once, for as long as that one needs to save its vote and ask for the others'.
 //! 2. It asks each voter for a pre-vote (Raft thesis, 9.6), again and again, until a quorum grants it or a leader appears. So a
 //!    member that is cut off raises no term. No response is too late, and since a member answers only after it has saved its
-//!    last vote, slow disks and links slow the rounds down instead of making them overlap.
+//!    last vote, slow disks and links slow the rounds down instead of making them overlap. Each response says
+//!    how long that voter takes to save one, and the member waits for the election as long as the quorum needs.
 //! 3. If it has granted a pre-vote to a lower ID meanwhile, it gives way, once. On a long link, turns do not prevent a tie.
 //! 4. It has openraft start the election. After each that fails it waits twice as long, up to the ceiling.
 //!
 //! This decides only *when* votes are asked for and considered. Terms, logs and the votes themselves are openraft's, so safety
 //! does not depend on anything here.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::{Stream, StreamExt as _, stream};
 use openraft::{
@@ -40,6 +45,10 @@ const TURN: Duration = Duration::from_millis(80);
 const ASK_PAUSE_MIN: Duration = Duration::from_millis(10);
 /// Saving a vote syncs its file and its directory.
 const VOTE_SYNCS: u32 = 2;
+/// A quorum whose votes take longer than this to save is used only if no quicker one has granted within as long.
+const SLOW_QUORUM: Duration = Duration::from_millis(160);
+/// In the metadata of a pre-vote's response, in microseconds. A member of release 0.4 sends none.
+pub(crate) const VOTE_SAVE_KEY: &str = "x-xebec-vote-save-micros";
 
 /// What Raft's core knows. Reading it waits for a vote that is being saved.
 #[derive(Clone, Copy, Debug)]
@@ -217,11 +226,14 @@ impl Campaign {
         }
     }
 
+    /// How long this member takes to save a vote. The last one may have been saved before the disk became slow.
+    pub fn vote_save(&self) -> Duration {
+        self.node.timer().last_vote_save().max(self.node.sync_time() * VOTE_SYNCS)
+    }
+
     /// Waits for the election of a member that was `granted` a pre-vote then; `false` if that is too long ago.
     async fn give_way(&self, granted: Option<Instant>) -> bool {
-        // The last vote may have been saved before the disk became slow.
-        let vote_save = self.node.timer().last_vote_save().max(self.node.sync_time() * VOTE_SYNCS);
-        let head_start = self.node.election_timeout() + vote_save * 2;
+        let head_start = self.node.election_timeout() + self.vote_save() * 2;
         let Some(time_left) = granted.and_then(|granted| head_start.checked_sub(granted.elapsed())) else {
             return false;
         };
@@ -254,20 +266,28 @@ impl Campaign {
         let voters = self.node.voter_sets();
         let others: BTreeSet<_> = voters.iter().flatten().filter(|voter| **voter != self.node.id()).collect();
         let mut answers = stream::select_all(others.into_iter().map(|voter| Box::pin(self.keep_asking(*voter))));
-        let mut granted = BTreeSet::from([self.node.id()]);
+        // This member's own saves are awaited anyway.
+        let mut granted = BTreeMap::from([(self.node.id(), Duration::ZERO)]);
+        let mut slow_since = None;
 
         loop {
-            let is_current = |state: VoteState| state.vote == begun.vote && self.is_due(&state);
-            if !self.vote_state().await.is_some_and(is_current) || self.node.voter_sets() != voters {
-                return false;
-            }
-            if is_quorum(&voters, &granted) {
-                return true;
+            let is_current = |state: &VoteState| state.vote == begun.vote && self.is_due(state);
+            let state = self.vote_state().await.filter(is_current);
+            let Some(state) = state.filter(|_| self.node.voter_sets() == voters) else { return false };
+
+            let mut patience = self.node.timer().floor();
+            if let Some(vote_save) = quorum_vote_save(&voters, &granted) {
+                patience = SLOW_QUORUM.saturating_sub(slow_since.get_or_insert_with(Instant::now).elapsed());
+                if vote_save <= SLOW_QUORUM || patience.is_zero() {
+                    // The election in which this member has voted may still be waiting for these voters.
+                    self.node.timer().set_quorum_vote_save(vote_save);
+                    return self.is_due(&state);
+                }
             }
 
-            match timeout(self.node.timer().floor(), answers.next()).await {
-                Ok(Some((voter, true))) => drop(granted.insert(voter)),
-                Ok(Some((voter, false))) => drop(granted.remove(&voter)),
+            match timeout(patience, answers.next()).await {
+                Ok(Some((voter, Some(vote_save)))) => drop(granted.insert(voter, vote_save)),
+                Ok(Some((voter, None))) => drop(granted.remove(&voter)),
                 Ok(None) => return false,
                 Err(_) => {}
             }
@@ -275,23 +295,40 @@ impl Campaign {
     }
 
     /// A voter's answers, with one request in flight. One that has granted is asked again too, since it may hear from a leader.
-    fn keep_asking(&self, voter: MemberId) -> impl Stream<Item = (MemberId, bool)> {
+    fn keep_asking(&self, voter: MemberId) -> impl Stream<Item = (MemberId, Option<Duration>)> {
         stream::unfold(Duration::ZERO, move |pause| async move {
             sleep(pause).await;
-            let is_granted = self.ask(voter).await.unwrap_or(false);
-            Some(((voter, is_granted), (pause * 2).max(ASK_PAUSE_MIN).min(self.node.election_timeout())))
+            let grant = self.ask(voter).await;
+            Some(((voter, grant), (pause * 2).max(ASK_PAUSE_MIN).min(self.node.election_timeout())))
         })
     }
 
-    async fn ask(&self, voter: MemberId) -> Option<bool> {
+    /// If the voter grants a pre-vote, how long it takes to save a vote.
+    async fn ask(&self, voter: MemberId) -> Option<Duration> {
         let state = self.vote_state().await?;
         let request = VoteRequest::new(Vote::new(state.vote.leader_id.term + 1, self.node.id()), state.last_log_id);
         let message = frame(&VoteMessage::from(&request)).ok()?;
 
         let mut client = self.node.peers().raft(voter, &self.node.node_of(voter)?, Purpose::Heartbeat).ok()?;
-        let response = within(self.node.timer(), async { reply(client.pre_vote(message).await) }).await.ok()?;
-        Some(counts_as_granted(&request, &response))
+        let call = async {
+            let response = client.pre_vote(message).await;
+            let micros =
+                response.as_ref().ok().and_then(|it| it.metadata().get(VOTE_SAVE_KEY)?.to_str().ok()?.parse().ok());
+            Ok((reply(response)?, Duration::from_micros(micros.unwrap_or(0))))
+        };
+
+        let (response, vote_save) = within(self.node.timer(), call).await.ok()?;
+        counts_as_granted(&request, &response).then_some(vote_save)
     }
+}
+
+/// How long the quickest quorum among the `granted` voters takes to save their votes; `None` if they are no quorum.
+fn quorum_vote_save(voters: &[BTreeSet<MemberId>], granted: &BTreeMap<MemberId, Duration>) -> Option<Duration> {
+    let has_quorum_within = |limit: &Duration| {
+        let quick = granted.iter().filter(|(_, vote_save)| *vote_save <= limit).map(|(voter, _)| *voter);
+        is_quorum(voters, &quick.collect())
+    };
+    granted.values().copied().filter(has_quorum_within).min()
 }
 
 /// Raft's voting rule.

@@ -6,6 +6,7 @@
 //!   The leader announces its timeout, so that all members wait equally long, and one slow follower sets nobody's pace. A follower
 //!   that has found a quorum without the leader to be quicker waits only as long as that one needs (ADR 0190).
 //! - A vote that took long to save. An election is four such saves in a row, on two members, during which nobody sends anything.
+//!   The saves of the voters that it needs count too, or quick members would outbid each other for ever.
 //!
 //! Slow syncs alone do not extend it, since heartbeats wait for no disk.
 
@@ -71,6 +72,8 @@ struct State {
     probe_rounds: u32,
     /// When the last vote was saved, and how long that took.
     vote_saved: Option<(RunningTime, Duration)>,
+    /// How long a quorum takes to save one, by the last pre-vote that this member has won. Zero once it follows a leader.
+    quorum_vote_save: Duration,
 }
 
 impl ElectionTimer {
@@ -83,6 +86,7 @@ impl ElectionTimer {
             announced: None,
             probe_rounds: 0,
             vote_saved: None,
+            quorum_vote_save: Duration::ZERO,
         };
         Self { floor, heartbeat_interval, grid: PollGrid::new(), state: Mutex::new(state) }
     }
@@ -179,6 +183,7 @@ impl ElectionTimer {
     /// Adopts the timeout that the leader announces. One of release 0.3 announces zero, and leaves it to each member.
     pub fn set_announced(&self, timeout: Duration) {
         let mut state = self.state.lock();
+        state.quorum_vote_save = Duration::ZERO;
         state.announced = (!timeout.is_zero()).then(|| timeout.clamp(self.floor, self.ceiling()));
         if timeout <= self.floor {
             state.probe_rounds = 0;
@@ -200,6 +205,10 @@ impl ElectionTimer {
         self.state.lock().vote_saved = Some((now, took.min(VOTE_SAVE_MAX)));
     }
 
+    pub fn set_quorum_vote_save(&self, time: Duration) {
+        self.state.lock().quorum_vote_save = time.min(VOTE_SAVE_MAX);
+    }
+
     /// How long the last vote took to save.
     pub fn last_vote_save(&self) -> Duration {
         self.state.lock().vote_saved.map_or(Duration::ZERO, |(_, took)| took)
@@ -208,10 +217,12 @@ impl ElectionTimer {
     /// The time left until a silence that began at `heard` has lasted for `timeouts` election timeouts. A vote that was saved
     /// since then restarts it.
     pub fn time_left(&self, heard: RunningTime, timeouts: u32) -> Duration {
-        let since = match self.state.lock().vote_saved {
-            Some((saved, took)) if saved >= heard => saved + took * VOTE_SAVES_AWAITED,
+        let state = self.state.lock();
+        let since = match state.vote_saved {
+            Some((saved, took)) if saved >= heard => saved + took.max(state.quorum_vote_save) * VOTE_SAVES_AWAITED,
             _ => heard,
         };
+        drop(state);
         (since + self.timeout() * timeouts).saturating_sub(self.now())
     }
 

@@ -5,9 +5,9 @@ use std::{sync::atomic::Ordering, thread, time::Duration};
 use xebec_store_core::{ClusterTime, Command, LeaseGrant, LeaseId, Put, ReadView};
 use xebec_store_raft::Member;
 use xebec_store_sim::{
-    disk::Ending,
+    disk::{DiskSpeed, Ending},
     faults::half_alive::{HalfAlive, IllMember, PACKET_BYTES_MAX},
-    machine::ELECTION_MILLIS,
+    machine::{ELECTION_MILLIS, Machine},
 };
 
 use crate::calm::Calm;
@@ -177,6 +177,38 @@ fn brief_pauses_of_a_follower_slow_neither_the_next_failover_nor_its_winner() {
             for id in followers {
                 assert_eq!(member(&calm, id).election_timeout(), Duration::from_millis(ELECTION_MILLIS));
             }
+        });
+    }
+}
+
+/// Saving a vote takes two syncs. A needed voter saves two, and then syncs the leader's first entry.
+#[test]
+fn quick_members_wait_for_the_slow_voters_that_they_need() {
+    const SYNC_MILLIS: u64 = 1_000;
+    const SLOW: DiskSpeed = DiskSpeed { sync_micros_min: SYNC_MILLIS * 1_000, sync_micros_max: SYNC_MILLIS * 1_000 };
+
+    for (members, slow) in [(3, 0..1), (3, 1..2), (5, 0..2), (5, 1..3), (5, 2..4), (5, 0..1), (5, 3..4)] {
+        simulate(move || {
+            let mut calm = Calm::of(members);
+            let (leader, followers) = roles(&calm);
+            let term = member(&calm, leader).term();
+            followers[slow.clone()].iter().for_each(|id| calm.machines[*id].disk.set_speed(SLOW));
+            for _ in 0..4 {
+                calm.write(leader);
+                calm.pass(2 * SYNC_MILLIS);
+            }
+
+            calm.machines[leader].crash(Ending::PowerLoss, true).unwrap();
+            let first_entry = member(&calm, followers[0]).status().last_index + 1;
+            let has_applied =
+                |machine: &Machine| machine.member().is_some_and(|it| it.status().applied_index >= first_entry);
+            let gap = calm.until("a commit", |machines| machines.iter().any(has_applied));
+
+            let terms = member(&calm, leads(&calm, &followers).unwrap()).term() - term;
+            println!("{slow:?} of {members}: {gap} ms, {terms} terms");
+            let is_needed = slow.len() == members / 2;
+            let bound = if is_needed { 10 * SYNC_MILLIS } else { 3 * ELECTION_MILLIS };
+            assert!(gap <= bound && terms <= 2, "{slow:?} of {members}: {gap} ms, {terms} terms");
         });
     }
 }
