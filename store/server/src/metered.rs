@@ -152,10 +152,24 @@ pub(crate) async fn reserve_answer(
     if command.answered_keys() <= FEW_KEYS {
         return Ok(None);
     }
+    reserve_answers(context, credentials, vec![command.clone()]).await
+}
+
+/// Reserves budget for the responses of write commands, each as it would be now.
+pub(crate) async fn reserve_answers(
+    context: &Context,
+    credentials: &Credentials,
+    commands: Vec<Command>,
+) -> Result<Option<Reservation>, Status> {
     let (view, caller) = context.view_as(credentials, true).await?;
-    let command = command.clone();
-    let attempt =
-        move |meter: &mut Meter| Ok(measure_answer(&*view, &caller, &command, &mut |kv| meter.charge(kv))?.map(Ok));
+    let attempt = move |meter: &mut Meter| {
+        for command in &commands {
+            if measure_answer(&*view, &caller, command, &mut |kv| meter.charge(kv))?.is_none() {
+                return Ok(None);
+            }
+        }
+        Ok(Some(Ok(())))
+    };
     let ((), share) = read(context, FIRST_RESERVATION_BYTES, attempt).await?;
     Ok(share)
 }
