@@ -119,3 +119,28 @@ fn a_master_that_boots_with_a_full_store_takes_the_virtual_ip() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn a_quota_that_has_filled_the_store_is_rolled_back_without_a_write() -> Result<()> {
+    const SCRIPT: &str = r#"set -e; cd "$1"
+        ip link set lo up; ip link add eth0 up type veth peer name switch; ip link set switch up
+        ip address add 192.0.2.1/24 dev eth0
+        dir=$1
+        configure() { echo "{dataDir: $dir/data, backup: {directory: $dir/backups}, args: {store: [$1]}}" >config.yaml; }
+        create() {
+            curl --silent --noproxy '*' --insecure --cert pki/admin.crt --key pki/admin.key --output response --write-out '%{http_code}\n' \
+                --header 'Content-Type: application/json' --data @large.json https://192.0.2.1:6443/api/v1/namespaces/default/configmaps
+        }
+        printf '{"metadata": {"generateName": "large-"}, "data": {"zeros": "%0200000d"}}' 0 >large.json
+
+        configure ''; "$XEBEC_BINARY" init --config-dir "$dir" --name m1 --address 192.0.2.1 >/dev/null
+        configure quota-backend-bytes=8000000; "$XEBEC_BINARY" config --config-dir "$dir" apply
+        for _ in $(seq 60); do create; done | tail -1
+        "$XEBEC_BINARY" config --config-dir "$dir" rollback
+        create"#;
+
+    let dir = tempfile::tempdir_in("/var/tmp")?;
+    let printed = on_own_machine(SCRIPT, dir.path())?;
+    ensure!(printed == "all masters run revision 2\n500\nall masters run revision 3\n201\n", "{printed}");
+    Ok(())
+}

@@ -17,7 +17,8 @@ use xebec_installer_core::{
 
 use super::{
     CheckArgs, Location,
-    config_apply::{self, Rollback, RolloutFlags},
+    config_apply::{self, RolloutFlags},
+    config_rollback::Rollback,
     config_show, install,
     output::{OutputFlags, one_line},
 };

@@ -1,4 +1,4 @@
-//! `xebec config apply` and `xebec config rollback`. They ask for restarts and report the outcome; the masters
+//! `xebec config apply`, and the rollout that a rollback shares. It asks for restarts and reports the outcome; the masters
 //! [do the rest](xebec_installer_core::config_rollout), also if the command is interrupted.
 
 use std::time::Duration;
@@ -39,33 +39,21 @@ const SETTLE_MAX: Duration = Duration::from_secs(20);
 #[derive(Args, Clone, Copy)]
 pub struct RolloutFlags {
     #[command(flatten)]
-    plan: PlanFlags,
+    pub(super) plan: PlanFlags,
     /// Time for each master to become healthy, or to return to its last good configuration, in seconds
     #[arg(long, default_value_t = 360, value_parser = clap::value_parser!(u64).range(10..=86_400))]
     timeout_seconds: u64,
 }
 
-/// Flags of `xebec config rollback`.
-#[derive(Args)]
-pub struct Rollback {
-    /// A revision that `xebec config show` lists [default: the one before the current one]
-    revision: Option<u64>,
-    /// Only drop this master's edit: write the current revision into its files, and restart nothing
-    #[arg(long, conflicts_with_all = ["revision", "dry_run", "force", "timeout_seconds"])]
-    edit: bool,
-    #[command(flatten)]
-    rollout: RolloutFlags,
-}
-
 /// The cluster at the start of a command.
-struct Rollout<'a> {
+pub(super) struct Rollout<'a> {
     machine: &'a Machine,
     keys: Keys,
     survey: Survey,
     /// The masters that are down, and that `--force` goes on without.
     excused: Vec<String>,
     masters: Masters,
-    revisions: Revisions,
+    pub(super) revisions: Revisions,
 }
 
 pub(super) async fn apply(machine: &Machine, flags: RolloutFlags, check_args: CheckArgs) -> Result<()> {
@@ -103,47 +91,8 @@ async fn exposure(machine: &Machine) -> Result<harmful_settings::Cluster> {
     })
 }
 
-impl Rollback {
-    pub(super) async fn run(self, machine: &Machine, check_args: CheckArgs) -> Result<()> {
-        let _lock = files::lock(&machine.dir)?;
-        if self.edit {
-            let keys = Keys::load(machine)?;
-            let revisions = Revisions::read(machine, &keys).await?;
-            let current = config_show::find(&revisions, None)?;
-
-            // The API server may have reloaded the edit, and written with its key.
-            let after = shared_config::encryption_config(machine, &current.config, &keys)?;
-            let checked = config::check_dropped_keys(machine, &keys, &after).await;
-            checked.context("refused: the edit's encryption key is in use; `xebec config apply` keeps it")?;
-
-            shared_config::write(machine, &current.config)?;
-            println!("this master's files have revision {}", current.number);
-            return Ok(());
-        }
-
-        let rollout = Rollout::observe(machine, self.rollout).await?;
-        let current = config_show::find(&rollout.revisions, None)?;
-        let wanted = config_show::find(&rollout.revisions, self.revision.or(Some(current.number - 1)))?;
-        let plan = rollout.plan(&wanted.config, &rollout.base(), self.rollout)?;
-        eprintln!("returning to revision {0}; after an interruption, run `xebec config rollback {0}`", wanted.number);
-
-        if !self.rollout.plan.dry_run {
-            let before = shared_config::read(machine);
-            shared_config::write(machine, &wanted.config)?;
-            // It may lack a key with which objects have been written since.
-            if let Err(error) = config::check(&machine.dir, check_args).await {
-                shared_config::write(machine, &before)?;
-                return Err(
-                    error.context(format!("refused: this master would not start with revision {}", wanted.number))
-                );
-            }
-        }
-        rollout.carry_out(plan, &wanted.config, self.rollout).await
-    }
-}
-
 impl<'a> Rollout<'a> {
-    async fn observe(machine: &'a Machine, flags: RolloutFlags) -> Result<Self> {
+    pub(super) async fn observe(machine: &'a Machine, flags: RolloutFlags) -> Result<Self> {
         // Another operator may just have saved an edit.
         tokio::time::sleep(status::REPORT_DELAY).await;
         let observe = async |may_excuse: bool| {
@@ -162,20 +111,19 @@ impl<'a> Rollout<'a> {
         };
 
         // What the masters have published is current only if they can write.
-        let written = StoreClient::local(machine)?.put(WRITE_PROBE_KEY, Vec::new()).await;
-        written.context(
-            "refused: the store takes no writes, so no master can be asked to restart; see `xebec status`. To undo an edit, \
-             run `xebec config rollback --edit` and `systemctl restart xebec-master` on its master",
+        check_writes(machine).await.context(
+            "refused: the store takes no writes, so no master can be asked to restart; see `xebec status`. If your edit is the repair, \
+             make it on each master, and restart that. `xebec config rollback` works without writes",
         )?;
         Ok(rollout)
     }
 
     /// That of an edit which is to replace what the store has now.
-    fn base(&self) -> Base {
+    pub(super) fn base(&self) -> Base {
         self.revisions.current.clone().map_or(Base::First, Base::Revision)
     }
 
-    fn plan(&self, wanted: &SharedConfig, base: &Base, flags: RolloutFlags) -> Result<Plan<Step>> {
+    pub(super) fn plan(&self, wanted: &SharedConfig, base: &Base, flags: RolloutFlags) -> Result<Plan<Step>> {
         let seen = Observation {
             survey: &self.survey,
             masters: &self.masters,
@@ -186,7 +134,7 @@ impl<'a> Rollout<'a> {
         Ok(config_rollout::plan(&seen, flags.plan.force)?)
     }
 
-    async fn carry_out(&self, plan: Plan<Step>, wanted: &SharedConfig, flags: RolloutFlags) -> Result<()> {
+    pub(super) async fn carry_out(&self, plan: Plan<Step>, wanted: &SharedConfig, flags: RolloutFlags) -> Result<()> {
         let machine = self.machine;
         let limit = Duration::from_secs(flags.timeout_seconds);
         let perform = async |step| match step {
@@ -241,6 +189,10 @@ impl<'a> Rollout<'a> {
         let terms = upgrade::Restart { limit, must_reconcile: false, excused: &self.excused };
         upgrade::restart(self.machine, member, &terms).await
     }
+}
+
+pub(super) async fn check_writes(machine: &Machine) -> Result<()> {
+    StoreClient::local(machine)?.put(WRITE_PROBE_KEY, Vec::new()).await
 }
 
 /// What the masters but the `excused` ones have published. Fails unless they are healthy, and none is trying a change.

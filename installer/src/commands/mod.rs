@@ -4,6 +4,7 @@ pub mod certs;
 mod command_line;
 pub mod config;
 mod config_apply;
+mod config_rollback;
 mod config_show;
 mod drain;
 mod from_kubeadm;

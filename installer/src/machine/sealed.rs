@@ -5,6 +5,7 @@
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use xebec_proto::mvccpb::KeyValue;
 
 use super::{Machine, keys::Keys, store_client::StoreClient};
 
@@ -26,6 +27,7 @@ pub struct Sealed<T> {
     store: StoreClient,
     key: &'static str,
     sealing_key: String,
+    is_serializable: bool,
     /// Of the head; 0 if there is none.
     mod_revision: i64,
     value: Option<T>,
@@ -34,7 +36,13 @@ pub struct Sealed<T> {
 impl<T: Serialize + DeserializeOwned> Sealed<T> {
     pub fn new(machine: &Machine, keys: &Keys, key: &'static str) -> Result<Self> {
         let store = StoreClient::local(machine)?;
-        Ok(Self { store, key, sealing_key: keys.sealing_key.clone(), mod_revision: 0, value: None })
+        let sealing_key = keys.sealing_key.clone();
+        Ok(Self { store, key, sealing_key, is_serializable: false, mod_revision: 0, value: None })
+    }
+
+    /// Reads what this master's member has applied. That needs no quorum, and may be stale.
+    pub fn serializable(self) -> Self {
+        Self { is_serializable: true, ..self }
     }
 
     pub fn value(&self) -> Option<&T> {
@@ -44,7 +52,7 @@ impl<T: Serialize + DeserializeOwned> Sealed<T> {
     /// Returns whether the document has changed. If not, only its head is read.
     pub async fn refresh(&mut self) -> Result<bool> {
         for _ in 0..READ_ATTEMPTS_MAX {
-            let Some(found) = self.store.get(self.key).await? else {
+            let Some(found) = self.get(self.key).await? else {
                 self.mod_revision = 0;
                 return Ok(self.value.take().is_some());
             };
@@ -62,10 +70,14 @@ impl<T: Serialize + DeserializeOwned> Sealed<T> {
         Err(anyhow!("{} lacks a part", self.key))
     }
 
+    async fn get(&self, key: &str) -> Result<Option<KeyValue>> {
+        if self.is_serializable { self.store.get_serializable(key).await } else { self.store.get(key).await }
+    }
+
     async fn read_parts(&self, head: Head) -> Result<Option<T>> {
         let mut sealed = Vec::new();
         for number in 0..head.parts {
-            let Some(part) = self.store.get(&format!("{}/{number}", head.prefix)).await? else { return Ok(None) };
+            let Some(part) = self.get(&format!("{}/{number}", head.prefix)).await? else { return Ok(None) };
             sealed.extend_from_slice(&part.value);
         }
 

@@ -107,6 +107,15 @@ impl Service {
         }
     }
 
+    /// Under systemd it completes although this process is interrupted.
+    pub fn restart(&self) -> Result<()> {
+        if self.process.is_none() {
+            return shell::run("systemctl", &["restart", &unit_name(self.role)]).map(drop);
+        }
+        self.stop()?;
+        self.start()
+    }
+
     /// Stops the service, and removes what [`Self::start`] made.
     pub fn remove(&self) -> Result<()> {
         if let Some(slot) = &self.process {

@@ -155,6 +155,13 @@ impl Revisions {
         Ok(revisions)
     }
 
+    /// As this master's member knows them, also without a quorum.
+    pub async fn read_serializable(machine: &Machine, keys: &Keys) -> Result<Self> {
+        let mut revisions = Self { history: Sealed::new(machine, keys, CONFIG_KEY)?.serializable(), current: None };
+        revisions.refresh(keys).await?;
+        Ok(revisions)
+    }
+
     pub async fn refresh(&mut self, keys: &Keys) -> Result<()> {
         if self.history.refresh().await? {
             self.current = self.history.value().map(|history| digest(&history.current.config, keys));
