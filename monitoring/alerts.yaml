@@ -136,6 +136,11 @@ groups:
         for: 3m
         annotations:
           summary: "This does not hold: each API server accepts a ServiceAccount token that was issued earlier. Run `xebec status`."
+      - alert: XebecHealthControlLoopAccess
+        expr: max by (severity) (xebec_health_findings{check="control-loop-access"}) > 0
+        for: 3m
+        annotations:
+          summary: "This does not hold: the scheduler and the controllers have their built-in permissions. Run `xebec status`."
       - alert: XebecHealthControlLoops
         expr: max by (severity) (xebec_health_findings{check="control-loops"}) > 0
         for: 3m
@@ -151,6 +156,11 @@ groups:
         for: 3m
         annotations:
           summary: "This does not hold: each node reports, and is ready. Run `xebec status`."
+      - alert: XebecHealthKubelets
+        expr: max by (severity) (xebec_health_findings{check="kubelets"}) > 0
+        for: 3m
+        annotations:
+          summary: "This does not hold: each API server can call the kubelets of ready nodes. Run `xebec status`."
       - alert: XebecHealthPodNetwork
         expr: max by (severity) (xebec_health_findings{check="pod-network"}) > 0
         for: 3m
@@ -175,7 +185,7 @@ groups:
         expr: max by (severity) (xebec_health_findings{check="webhooks"}) > 0
         for: 3m
         annotations:
-          summary: "This does not hold: each admission webhook can be called, and denies no controller its pods. Run `xebec status`."
+          summary: "This does not hold: each webhook can be called, and neither one nor an admission policy denies a controller its pods. Run `xebec status`."
       - alert: XebecHealthAggregatedAPIs
         expr: max by (severity) (xebec_health_findings{check="aggregated-apis"}) > 0
         for: 3m
@@ -186,6 +196,11 @@ groups:
         for: 30m
         annotations:
           summary: "This does not hold: no quota denies a controller its pods. Run `xebec status`."
+      - alert: XebecHealthSpace
+        expr: max by (severity) (xebec_health_findings{check="space"}) > 0
+        for: 3m
+        annotations:
+          summary: "This does not hold: the store and the masters' memory have room for every namespace to grow. Run `xebec status`."
       - alert: XebecHealthCertificates
         expr: max by (severity) (xebec_health_findings{check="certificates"}) > 0
         for: 15m

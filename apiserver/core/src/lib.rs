@@ -40,6 +40,7 @@ pub mod registry;
 pub mod request;
 pub mod resource_metrics;
 pub mod service;
+pub mod space;
 mod storage_class;
 pub mod subresource;
 pub mod table;

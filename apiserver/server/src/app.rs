@@ -5,11 +5,12 @@ use crate::authn::Authenticator;
 use crate::authz::Authorizer;
 use crate::bootstrapped::Bootstrapped;
 use crate::cluster_version::{ClusterVersion, DeprecatedUse};
+use crate::conversion::Converter;
 use crate::egress::Egress;
 use crate::filters::Fairness;
 use crate::http::{BodyBudget, Metrics};
 use crate::leadership::{AbandonedCandidates, PacketLoss};
-use crate::objects::{Objects, WebhookConverter};
+use crate::objects::Objects;
 use crate::proxy::NodeStreams;
 use crate::storage::Pipeline;
 use crate::store_health::StoreHealth;
@@ -68,5 +69,5 @@ pub struct App {
     /// The clients of deprecated API versions.
     pub deprecated_use: Arc<DeprecatedUse>,
     /// Owned here; `objects` calls it.
-    pub _converter: Arc<dyn WebhookConverter>,
+    pub converter: Arc<Converter>,
 }

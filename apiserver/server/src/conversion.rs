@@ -4,7 +4,7 @@
 //! the way in; an object that is in the desired version already costs no call.
 
 use crate::cache::{ConversionSender, Entry};
-use crate::egress::{ClientConfigError, Egress, WebhookClient};
+use crate::egress::{ClientConfigError, Egress, FailedCalls, Failures, WebhookClient};
 use crate::objects::WebhookConverter;
 use crate::registry::ServedResource;
 use futures::future::BoxFuture;
@@ -23,8 +23,13 @@ const REVIEW_BYTES_MAX: usize = 1024 * 1024;
 /// Calls conversion webhooks.
 pub struct Converter {
     egress: Egress,
-    /// A connection pool for each webhook that is still configured.
-    clients: Mutex<Vec<(Weak<ConversionWebhook>, WebhookClient)>>,
+    /// One for each webhook that is still configured.
+    callers: Mutex<Vec<(Weak<ConversionWebhook>, Arc<Caller>)>>,
+}
+
+struct Caller {
+    client: Result<WebhookClient, ClientConfigError>,
+    failed_calls: FailedCalls,
 }
 
 impl WebhookConverter for Converter {
@@ -49,19 +54,26 @@ impl WebhookConverter for Converter {
 impl Converter {
     /// A converter that connects through `egress`.
     pub fn new(egress: Egress) -> Self {
-        Self { egress, clients: Mutex::default() }
+        Self { egress, callers: Mutex::default() }
     }
 
-    fn client(&self, webhook: &Arc<ConversionWebhook>) -> Result<WebhookClient, ClientConfigError> {
-        let mut clients = self.clients.lock();
-        clients.retain(|(known, _)| known.strong_count() > 0);
-        if let Some((_, client)) = clients.iter().find(|(known, _)| known.as_ptr() == Arc::as_ptr(webhook)) {
-            return Ok(client.clone());
+    /// The calls to this webhook, if they keep failing.
+    pub fn failures(&self, webhook: &Arc<ConversionWebhook>, now: jiff::Timestamp) -> Option<Failures> {
+        let callers = self.callers.lock();
+        callers.iter().find(|(known, _)| known.as_ptr() == Arc::as_ptr(webhook))?.1.failed_calls.lasting(now)
+    }
+
+    fn caller(&self, webhook: &Arc<ConversionWebhook>) -> Arc<Caller> {
+        let mut callers = self.callers.lock();
+        callers.retain(|(known, _)| known.strong_count() > 0);
+        if let Some((_, caller)) = callers.iter().find(|(known, _)| known.as_ptr() == Arc::as_ptr(webhook)) {
+            return Arc::clone(caller);
         }
 
-        let client = WebhookClient::from_client_config(&self.egress, webhook.client_config())?;
-        clients.push((Arc::downgrade(webhook), client.clone()));
-        Ok(client)
+        let client = WebhookClient::from_client_config(&self.egress, webhook.client_config());
+        let caller = Arc::new(Caller { client, failed_calls: FailedCalls::default() });
+        callers.push((Arc::downgrade(webhook), Arc::clone(&caller)));
+        caller
     }
 
     async fn convert_object(
@@ -151,15 +163,18 @@ impl Converter {
         desired: &GroupVersionKind,
     ) -> Result<Vec<Value>, Status> {
         let review = ConversionReview { webhook, uid: uuid::Uuid::new_v4().to_string(), objects, desired };
+        let caller = self.caller(webhook);
         let converted = async {
             let request = review.request_body().map_err(|error| error.to_string())?;
-            let client = self.client(webhook).map_err(|error| review.failed(&error.to_string()))?;
+            let client = caller.client.as_ref().map_err(|error| review.failed(&error.to_string()))?;
             let response = client.post(&request, TIMEOUT).await;
             let response = response.map_err(|error| review.failed(&error.to_string()))?;
             review.read_response(response).map_err(|error| error.to_string())
         };
 
-        converted.await.map_err(|message| {
+        let converted = converted.await;
+        caller.failed_calls.record(converted.as_ref().err(), jiff::Timestamp::now());
+        converted.map_err(|message| {
             tracing::warn!(
                 group = desired.group,
                 kind = desired.kind,

@@ -167,7 +167,8 @@ fn spawn_controllers(app: &App, flags: &Flags, tasks: &mut JoinSet<()>) {
     };
 
     tasks.spawn(bootstrap.run());
-    tasks.spawn(post_start::compact(Arc::clone(&app.objects.store)));
+    tasks.spawn(post_start::compact(pipeline()));
+    tasks.spawn(post_start::count_namespace_sizes(pipeline()));
     tasks.spawn(post_start::expire_events(Arc::clone(&app.objects), flags.event_ttl));
     tasks.spawn(Arc::clone(&app.deprecated_use).keep_saved(Arc::clone(&app.objects)));
     tasks.spawn(post_start::expire_pod_certificate_requests(pipeline()));
@@ -204,8 +205,8 @@ fn build(flags: &Flags, port: u16, stop: &CancellationToken, background: &Cancel
     let auditor = Auditor::new(&flags.audit, &egress)?;
     let aggregator = Aggregator::new(&flags.aggregation)?;
 
-    let converter: Arc<dyn WebhookConverter> = Arc::new(Converter::new(egress.clone()));
-    objects.set_converter(&converter);
+    let converter = Arc::new(Converter::new(egress.clone()));
+    objects.set_converter(&(Arc::clone(&converter) as Arc<dyn WebhookConverter>));
 
     let bodies = BodyBudget::default();
     let admission = Chain::new(plugins, pod_security, Arc::clone(&authorizer), egress.clone());
@@ -238,7 +239,7 @@ fn build(flags: &Flags, port: u16, stop: &CancellationToken, background: &Cancel
         packet_loss: Arc::default(),
         aggregator: Arc::new(aggregator),
         deprecated_use: Arc::default(),
-        _converter: converter,
+        converter,
     };
     Ok(Router { app, request_timeout: flags.request_timeout, auditor, tracer, pages, summaries: Summaries::default() })
 }

@@ -15,7 +15,6 @@ use nix::sys::signal::Signal;
 
 use super::{
     child::{Assignment, Child},
-    memory,
     restarts::Exit,
     systemd::Systemd,
 };
@@ -77,7 +76,7 @@ impl Process {
     }
 
     pub(super) fn kill_if_larger_than(&mut self, limit_bytes: u64) -> Result<()> {
-        if memory::used_bytes(self.process.id()).is_some_and(|used| used > limit_bytes) {
+        if xebec_machine::memory::used_bytes(self.process.id()).is_some_and(|used| used > limit_bytes) {
             self.killed_for = Some(Exit::MemoryLimit { limit_bytes });
             self.signal(Signal::SIGKILL)?;
         }

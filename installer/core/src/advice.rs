@@ -7,6 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use crate::{
     health::{Check, Finding, Severity},
     manifests,
+    names::listed,
     report::{Report, RestartingChild},
     survey::{Local, Member, Peer, Response, Survey},
 };
@@ -108,8 +109,20 @@ fn of_this_master(survey: &Survey, seen: &Observation) -> Option<Finding> {
     } else if let Some(peer) = restored {
         format!("The cluster was restored without this master: {}.", rejoin(&peer.member.label()))
     } else {
-        let message = "The store has no quorum as seen from here: start or reconnect the other masters, which may still be serving. \
-                       If they are lost for good, see \"Quorum lost\" on the disaster recovery page.";
+        let silent: Vec<_> =
+            survey.peers.iter().filter(|peer| peer.status().is_none()).map(|peer| peer.member.label()).collect();
+        let cause = if silent.is_empty() {
+            "although its members respond: check the network between the masters, on port 2380".to_owned()
+        } else {
+            format!(
+                "with no response from {}: start or reconnect what is down; it may still be serving",
+                listed(&silent)
+            )
+        };
+        let message = format!(
+            "The store has no quorum as seen from here, {cause}. If a majority is lost for good, see \"Quorum lost\" on the disaster \
+             recovery page."
+        );
         return Some(Finding::failure(Check::Masters, message));
     };
     Some(Finding::failure(Check::Masters, failure).of(&seen.name))
@@ -297,7 +310,8 @@ mod tests {
             ("serving down serving", "m2 is down"),
             ("running serving serving", "m1 runs, but does not reach the store's leader"),
             ("serving untrusted serving", "m2 listens, but does not answer as a member (unknown CA)"),
-            ("running down down", "The store has no quorum"),
+            ("running down down", "The store has no quorum as seen from here, with no response from m2, m3:"),
+            ("running running running", "The store has no quorum as seen from here, although its members respond"),
             ("corrupt down down", "This master does not respond"),
             ("corrupt serving-without-m1", "This master is no longer a member"),
             ("running restored down", "The cluster was restored without this master"),

@@ -95,6 +95,7 @@ pub(super) async fn read(machine: &Machine, check_args: CheckArgs) -> Status {
         "warnings": warnings,
         "checks": Check::ALL.map(|check| json!({"name": check, "state": health.state(check)})),
         "findings": health.findings,
+        "largestNamespaces": evidence.largest_namespaces,
     });
 
     Status {

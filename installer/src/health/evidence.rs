@@ -19,6 +19,7 @@ use xebec_installer_core::{
     health::{
         Check, Finding, Health, Record,
         servers::{self, Server, Servers},
+        space::{self, NamespaceUsage},
     },
     report::Report,
     survey::{Member, Survey},
@@ -60,7 +61,14 @@ const HEAD_START: Duration = Duration::from_secs(1);
 const NODE_CHECKS: &[Check] =
     &[Check::Nodes, Check::PodNetwork, Check::ServiceRules, Check::NetworkPolicies, Check::Dns];
 const EXTENSION_CHECKS: &[Check] = &[Check::Webhooks, Check::AggregatedApis];
-const SELF_CHECKS: &[Check] = &[Check::WatchCaches, Check::StoredObjects, Check::NodeCertificates];
+const SELF_CHECKS: &[Check] = &[
+    Check::WatchCaches,
+    Check::StoredObjects,
+    Check::NodeCertificates,
+    Check::ControlLoopAccess,
+    Check::Kubelets,
+    Check::Space,
+];
 /// What needs neither a quorum nor an API server, at least for this master.
 const LOCAL_CHECKS: &[Check] = &[Check::Masters];
 /// What needs a quorum, but no API server.
@@ -78,6 +86,7 @@ pub struct Evidence {
     pub seen: Observation,
     /// By election.
     pub leaders: BTreeMap<String, String>,
+    pub largest_namespaces: Vec<NamespaceUsage>,
     /// Beside those that follow from `survey` and `seen`.
     findings: Vec<Finding>,
     unchecked: BTreeSet<Check>,
@@ -120,6 +129,7 @@ impl Evidence {
             survey,
             seen,
             leaders: BTreeMap::new(),
+            largest_namespaces: Vec::new(),
             findings: Vec::new(),
             unchecked: BTreeSet::new(),
             record: None,
@@ -226,6 +236,7 @@ impl Evidence {
         }
 
         self.findings.extend(servers::findings(&ready, self.seen.now));
+        self.largest_namespaces = space::largest(&ready);
         ready
     }
 

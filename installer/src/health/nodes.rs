@@ -61,6 +61,7 @@ fn agent(node: &Node) -> Option<Agent> {
             self_check::Part::NetworkPolicies => Part::NetworkPolicies,
             self_check::Part::Dns => Part::Dns,
             self_check::Part::Forwarding => Part::Forwarding,
+            self_check::Part::Firewall => Part::Firewall,
             self_check::Part::Peer(name) => Part::Peer(name),
             self_check::Part::LargePackets(name) => Part::LargePackets(name),
         };

@@ -13,6 +13,7 @@ const PENDING_PODS_PATH: &str = "/api/v1/pods?limit=100&fieldSelector=spec.nodeN
 const DEPLOYMENTS_PATH: &str = "/apis/apps/v1/deployments?limit=200";
 const POLICIES_PATH: &str = "/apis/networking.k8s.io/v1/networkpolicies?limit=500";
 const QUOTAS_PATH: &str = "/api/v1/resourcequotas?limit=2000";
+const POLICY_BINDINGS_PATH: &str = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicybindings?limit=500";
 const FAILED_CREATIONS_PATH: &str = "/api/v1/events?limit=500&fieldSelector=reason%3DFailedCreate";
 /// Denials whose owners are read.
 const OWNERS_MAX: usize = 30;
@@ -44,16 +45,18 @@ async fn unresolved_policy(machine: &Machine, server: &ApiServer) -> Result<Opti
     Ok(workloads::of_network_policies(&policies, &resolved, Timestamp::now()))
 }
 
-/// The quotas and webhooks that deny controllers their pods.
+/// The quotas, webhooks and admission policies that deny controllers their pods.
 pub(super) async fn denied(server: &ApiServer) -> Result<Vec<Finding>> {
-    let (quotas, webhooks) = tokio::try_join!(server.get(QUOTAS_PATH), extensions::webhooks(server))?;
+    let (quotas, policy_bindings, webhooks) =
+        tokio::try_join!(server.get(QUOTAS_PATH), server.get(POLICY_BINDINGS_PATH), extensions::webhooks(server))?;
+    let webhooks = webhooks.iter().map(|webhook| webhook.name.as_str()).collect();
+    let deniers = workloads::Deniers { quotas: &quotas, policy_bindings: &policy_bindings, webhooks };
     // A list of Events makes the API server cache them all.
-    if quotas["items"][0].is_null() && webhooks.is_empty() {
+    if deniers.is_empty() {
         return Ok(Vec::new());
     }
 
-    let names: Vec<_> = webhooks.iter().map(|webhook| webhook.name.as_str()).collect();
-    let denials = workloads::denials(&server.get(FAILED_CREATIONS_PATH).await?, &quotas, &names, Timestamp::now());
+    let denials = workloads::denials(&server.get(FAILED_CREATIONS_PATH).await?, &deniers, Timestamp::now());
     let owners = try_join_all(denials.iter().take(OWNERS_MAX).map(|denial| server.get(&denial.owner_path))).await?;
 
     let lasting = denials.iter().zip(owners).filter(|(_, owner)| workloads::lacks_pods(owner));

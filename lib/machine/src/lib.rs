@@ -7,6 +7,7 @@
 pub mod cgroups;
 pub mod files;
 pub mod kubectl;
+pub mod memory;
 pub mod mounts;
 mod ports;
 pub mod preflight;

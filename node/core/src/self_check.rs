@@ -28,6 +28,8 @@ pub enum Part {
     Dns,
     /// The kernel's forwarding of pods' packets.
     Forwarding,
+    /// What the node itself reaches, its pods do not.
+    Firewall,
     /// The path to the pod range of the node with this name.
     Peer(String),
     /// The same, only for packets of the pods' MTU.

@@ -3,6 +3,7 @@
 mod cni;
 mod firewall;
 mod probe;
+mod probe_sandbox;
 mod saved_cache;
 mod self_check;
 

@@ -1,7 +1,7 @@
 //! The webhook configurations in effect, prepared once for each revision.
 
 use super::conditions::MatchConditions;
-use super::failed_calls::FailedCalls;
+use crate::egress::FailedCalls;
 use crate::egress::{ClientConfigError, Egress, WebhookClient};
 use crate::request::ResourceRequest;
 use parking_lot::Mutex;

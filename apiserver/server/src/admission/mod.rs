@@ -9,7 +9,6 @@ mod config_file;
 mod configuration;
 mod devices;
 mod equivalent;
-mod failed_calls;
 mod lookups;
 mod policy;
 mod step_metrics;

@@ -8,17 +8,22 @@
 mod balancer;
 mod ca_leaf;
 mod connection;
+mod failed_calls;
+mod kubelet_check;
 mod proxy;
 mod staggered;
 pub mod tls;
 mod webhook_client;
 
 pub use connection::{Connection, EgressError};
+pub use failed_calls::{FailedCalls, Failures};
+pub use kubelet_check::refusal as kubelet_refusal;
 pub use tls::Tls;
 pub use webhook_client::{ClientConfigError, WebhookClient};
 
 use crate::objects::Objects;
 use connection::{Tunnel, dial};
+use kubelet_check::FailedKubelets;
 use proxy::Proxy;
 use rand::seq::SliceRandom as _;
 use rustls::ClientConfig;
@@ -71,6 +76,7 @@ pub struct Egress {
     objects: Arc<Objects>,
     kubelet_tls: Arc<ClientConfig>,
     kubelet_address_types: Arc<[String]>,
+    failed_kubelets: Arc<FailedKubelets>,
     proxy: Arc<Proxy>,
 }
 
@@ -81,6 +87,7 @@ impl Egress {
             objects,
             kubelet_tls,
             kubelet_address_types: kubelet_address_types.into(),
+            failed_kubelets: Arc::default(),
             proxy: Arc::new(Proxy::from_environment()),
         }
     }
@@ -91,7 +98,8 @@ impl Egress {
         let found = found.ok_or_else(|| Status::not_found(&GroupResource::new("", "nodes"), node))?;
         let endpoint = kubelet_endpoint(&found, &self.kubelet_address_types)?;
         let tls = Tls::new(Arc::clone(&self.kubelet_tls), &endpoint.host);
-        let connection = dial(&endpoint).await?.secure(&tls).await?;
+        let connection = async { dial(&endpoint).await?.secure(&tls).await }.await;
+        let connection = connection.inspect_err(|error| self.record_kubelet_failure(node, error))?;
 
         // A node writes its own addresses. It must not turn the client's permissions on it into access to another server.
         let subject = connection.peer_certificate().and_then(|der| Identity::from_der(der).ok());

@@ -2,7 +2,7 @@
 
 use crate::admission::Admission;
 use crate::app::App;
-use crate::egress::Tls;
+use crate::egress::{Tls, kubelet_refusal};
 use crate::http::websocket::is_websocket;
 use crate::http::{InboundBody, Reply, bytes_reply, text_reply};
 use crate::proxy::{Target, forward, forward_log, rewrite_links, stream_path};
@@ -33,17 +33,26 @@ pub async fn serve(app: &App, request: &ResourceRequest, http_request: Request<I
 
     let pod = object(request, "pods", &request.info.name).await?;
     let path = stream_path(&pod, subresource, &request.query)?;
-    let target = match meta::str_at(&pod, &["spec", "nodeName"]) {
+    let node = meta::str_at(&pod, &["spec", "nodeName"]);
+    let target = match node {
         // A pod without a node has an empty log.
         "" if subresource == "log" => return Ok(bytes_reply(StatusCode::NO_CONTENT, "text/plain", "")),
         "" => return Err(Status::bad_request(format!("pod {} does not have a host assigned", meta::name(&pod)))),
         node => kubelet_target(app, request, node, path).await?,
     };
 
-    if subresource == "log" && is_websocket(http_request.headers()) {
-        return forward_log(http_request, target).await;
+    let reply = if subresource == "log" && is_websocket(http_request.headers()) {
+        forward_log(http_request, target).await
+    } else {
+        forward(http_request, target).await
+    };
+
+    // With TLS 1.3, a kubelet's rejection of the client certificate shows only here.
+    let failure = reply.as_ref().map_or_else(|status| Some(status.message.clone()), |it| kubelet_refusal(it.status()));
+    if let Some(failure) = failure {
+        app.egress.record_kubelet_failure(node, &failure);
     }
-    forward(http_request, target).await
+    reply
 }
 
 async fn proxy(app: &App, request: &ResourceRequest, mut http_request: Request<InboundBody>) -> Result<Reply, Status> {

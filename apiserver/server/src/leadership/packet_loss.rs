@@ -116,7 +116,7 @@ async fn compare(store: &Store, leader: SocketAddr, own: IpAddr) -> Option<Lost>
 
     // Without a third candidate, two with a bad link between them would depose each other for ever. Not in a full store, where
     // candidates cannot enter, and so may be missing.
-    if others.is_empty() && store.is_full().await.ok()? {
+    if others.is_empty() && store.usage().await.ok()?.0.is_full {
         let hosts = store.member_hosts().await.ok()?;
         others.extend(hosts.into_iter().map(|host| SocketAddr::new(host, leader.port())).filter(is_third));
     }

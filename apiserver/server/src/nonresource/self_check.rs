@@ -4,8 +4,10 @@
 //! few objects of every resource from the store, and the next request goes on behind them. It stays at one that cannot be read.
 
 use crate::app::App;
+use crate::egress::Failures;
 use crate::http::{Reply, json_reply};
 use crate::objects::Objects;
+use crate::post_start::incomplete_control_loop_roles;
 use crate::registry::ServedResource;
 use crate::store::{StoreError, prefix_end};
 use futures::{StreamExt as _, TryStreamExt as _, future::join_all, stream};
@@ -37,16 +39,24 @@ pub struct SelfCheck {
 impl SelfCheck {
     pub async fn serve(&self, app: &App) -> Result<Reply, Status> {
         let objects = &app.objects;
-        let resources = stored_resources(objects);
+        let resources = objects.stored_resources();
         self.cursors.lock().retain(|prefix, _| resources.contains_key(prefix));
 
-        let (stale_caches, unreadable) =
-            tokio::try_join!(stale_caches(objects, &resources), self.unreadable(objects, &resources))?;
+        let (stale_caches, unreadable, kubelets, incomplete_roles) = tokio::join!(
+            stale_caches(objects, &resources),
+            self.unreadable(objects, &resources),
+            app.egress.check_kubelets(),
+            incomplete_control_loop_roles(objects),
+        );
 
         let now = jiff::Timestamp::now();
         let document = json!({
-            "staleCaches": stale_caches,
-            "unreadable": unreadable,
+            "staleCaches": stale_caches?,
+            "unreadable": unreadable?,
+            "kubelets": kubelets?,
+            "space": app.pipeline.space.ledger().report(),
+            "incompleteRoles": incomplete_roles?,
+            "failingConversions": failing_conversions(app, &resources, now),
             "failingWebhooks": app.pipeline.admission.failing_webhooks(now),
             "expiringNodes": app.authenticator.expiring_nodes.current(now.as_second()),
         });
@@ -97,16 +107,13 @@ impl SelfCheck {
     }
 }
 
-fn stored_resources(objects: &Objects) -> Resources {
-    let registry = &objects.registry;
-    let built_in = registry.all().filter_map(|served| registry.preferred(&served.api.group, &served.api.plural));
-    let custom = objects.crd_registry();
-
-    let mut resources = Resources::new();
-    for served in built_in.chain(custom.all()).filter(|served| served.is_stored()) {
-        resources.entry(objects.prefix_of(served)).or_insert_with(|| Arc::clone(served));
-    }
-    resources
+/// By the name of the CRD.
+fn failing_conversions(app: &App, resources: &Resources, now: jiff::Timestamp) -> BTreeMap<String, Failures> {
+    let failing = |served: &Arc<ServedResource>| {
+        let failures = app.converter.failures(served.conversion_webhook()?, now)?;
+        Some((served.descriptor.resource.to_string(), failures))
+    };
+    resources.values().filter_map(failing).collect()
 }
 
 /// The resources whose cache does not reach the store's revision. One that is still filling serves no client.

@@ -254,6 +254,19 @@ impl Objects {
         [&self.prefix, "/", &served.storage_path, "/"].concat()
     }
 
+    /// Each resource that has objects in the store, in one of its versions, by its prefix.
+    pub fn stored_resources(&self) -> std::collections::BTreeMap<String, Arc<ServedResource>> {
+        let registry = &self.registry;
+        let built_in = registry.all().filter_map(|served| registry.preferred(&served.api.group, &served.api.plural));
+        let custom = self.crd_registry();
+
+        let mut resources = std::collections::BTreeMap::new();
+        for served in built_in.chain(custom.all()).filter(|served| served.is_stored()) {
+            resources.entry(self.prefix_of(served)).or_insert_with(|| Arc::clone(served));
+        }
+        resources
+    }
+
     /// Key of an object.
     pub fn key(&self, served: &ServedResource, namespace: &str, name: &str) -> String {
         [&self.prefix, "/", &served.storage_path, "/", &served.local_key(namespace, name)].concat()

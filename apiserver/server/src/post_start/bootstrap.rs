@@ -50,7 +50,9 @@ impl Bootstrap {
             }
 
             // A full store refuses every repair, and only a server that serves lets its users make room.
-            if !self.bootstrapped.is_set() && self.pipeline.objects.store.is_full().await.is_ok_and(|is_full| is_full) {
+            if !self.bootstrapped.is_set()
+                && self.pipeline.objects.store.usage().await.is_ok_and(|(usage, _)| usage.is_full)
+            {
                 self.serve_once_policy_is_read(&[]).await;
             }
             tokio::time::sleep(RETRY_PAUSE).await;

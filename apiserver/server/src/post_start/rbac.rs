@@ -8,6 +8,7 @@
 //! The exception is a [switched rule](xebec_apiserver_core::rbac::bootstrap::SwitchedRule), which is taken away while its gate is off.
 
 use super::bootstrap::{AUTO_UPDATE, RBAC, RETRY_PAUSE};
+use crate::objects::Objects;
 use crate::storage::{Pipeline, reconcile, update};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::Value;
@@ -17,6 +18,9 @@ use xebec_apiserver_core::rbac::{Rule, covers};
 
 /// Roles and bindings reconciled concurrently. Each takes several store requests; in sequence they delay a restart by seconds.
 const AT_A_TIME: usize = 16;
+/// How the names of the scheduler's and the controllers' roles and bindings begin.
+const CONTROL_LOOP_PREFIXES: [&str; 4] =
+    ["system:kube-scheduler", "system:volume-scheduler", "system:kube-controller-manager", "system:controller:"];
 
 /// Creates and repairs all roles and bindings.
 pub(super) async fn repair_all(pipeline: &Pipeline, features: Features) -> Result<(), Status> {
@@ -34,6 +38,25 @@ pub async fn extend_policy(pipeline: &Pipeline, from: Release, to: Release) -> R
     let mut changed = bootstrap_policy(to);
     changed.retain(|object| !before.contains(object));
     repair_each(pipeline, changed).await
+}
+
+/// `RESOURCE/NAME` of the control loops' ClusterRoles and their bindings that the next start of a server would repair.
+pub async fn incomplete_control_loop_roles(objects: &Objects) -> Result<Vec<String>, Status> {
+    let mut incomplete = Vec::new();
+    for wanted in bootstrap_policy(objects.registry.features().release) {
+        let name = meta::name(&wanted);
+        if !meta::namespace(&wanted).is_empty() || !CONTROL_LOOP_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+        {
+            continue;
+        }
+
+        let resource = resource_of(&wanted);
+        let stored = objects.cached(RBAC, resource, "", name).await?;
+        if stored.is_none_or(|stored| completed(&stored, &wanted).is_some()) {
+            incomplete.push(format!("{resource}/{name}"));
+        }
+    }
+    Ok(incomplete)
 }
 
 /// Follows the version for ever, from the features for which the policy is in place.
@@ -73,15 +96,17 @@ async fn repair_each(pipeline: &Pipeline, objects: Vec<Value>) -> Result<(), Sta
 }
 
 async fn repair(pipeline: &Pipeline, object: Value) -> Result<(), Status> {
-    let resource = match meta::kind(&object) {
+    let wanted = object.clone();
+    reconcile(pipeline, RBAC, resource_of(&object), &object, move |stored| completed(stored, &wanted)).await
+}
+
+fn resource_of(object: &Value) -> &'static str {
+    match meta::kind(object) {
         "ClusterRole" => "clusterroles",
         "ClusterRoleBinding" => "clusterrolebindings",
         "Role" => "roles",
         _ => "rolebindings",
-    };
-
-    let wanted = object.clone();
-    reconcile(pipeline, RBAC, resource, &object, move |stored| completed(stored, &wanted)).await
+    }
 }
 
 async fn switch_rules(pipeline: &Pipeline, features: Features) -> Result<(), Status> {

@@ -4,6 +4,7 @@ use super::autoscaler::encode_keeping;
 use super::commit::{Commit, commit};
 use super::partial::{self, Undecoded};
 use super::quota::Charges;
+use super::space;
 use super::{ObjectUpdater, Pipeline, WrittenObject};
 use crate::admission::Admission;
 use crate::freshness::{Speculation, announce_change};
@@ -50,6 +51,7 @@ struct Write {
     object: WrittenObject,
     /// The revision of an object that the transaction deletes. As upstream, ending a deletion makes no new version.
     last_revision: Option<i64>,
+    sizes: xebec_apiserver_core::space::Write,
     allocations: Allocations,
     _charges: Charges,
 }
@@ -74,6 +76,7 @@ pub(super) async fn attempt(
 
     Ok(match commit(&request.objects, write.txn, request.fence.as_ref()).await? {
         Commit::Done(revision) => {
+            pipeline.space.record(request, write.sizes);
             Outcome::Committed(write.object.committed_at(write.last_revision.unwrap_or(revision))?)
         }
         Commit::Refused(index) => match write.allocations.refused(request, &write.name, index) {
@@ -138,6 +141,12 @@ async fn decide(
         encoded = whole;
     }
 
+    // The updates that remove finalizers are part of a deletion, which must always work.
+    let sizes = space::write(stored.bytes.len(), if removes { 0 } else { encoded.len() });
+    if meta::deletion_timestamp(old).is_none() {
+        pipeline.space.admit(request, sizes)?;
+    }
+
     let mut txn = compare_and_set(request, &stored, (!removes).then_some(&encoded[..]));
     allocations.join(&mut txn)?;
     charges.join(&mut txn);
@@ -149,6 +158,7 @@ async fn decide(
         name: meta::name(old).to_owned(),
         object: WrittenObject::new(served, new, &encoded),
         last_revision: removes.then_some(stored.revision),
+        sizes,
         allocations,
         _charges: charges,
     })))

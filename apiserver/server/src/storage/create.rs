@@ -2,6 +2,7 @@
 
 use super::commit::{Commit, commit};
 use super::quota::Charges;
+use super::space;
 use super::{Pipeline, Written, WrittenObject};
 use crate::admission::Admission;
 use crate::freshness::announce_change;
@@ -155,6 +156,9 @@ async fn insert(
 
         let key = objects.key(served, namespace, name);
         let encoded = objects.encode(served, &new).await?;
+        let sizes = space::write(0, encoded.len());
+        pipeline.space.admit(request, sizes)?;
+
         let object = WrittenObject::new(served, objects.as_read(served, new, &encoded).await?, &encoded);
         let mut txn = Txn {
             checks: vec![Compare::Unchanged { key: key.clone(), mod_revision: 0 }],
@@ -172,6 +176,7 @@ async fn insert(
         match commit(&request.objects, txn, request.fence.as_ref()).await {
             Err(status) => return Ok(Creation::CommitFailed(status)),
             Ok(Commit::Done(revision)) => {
+                pipeline.space.record(request, sizes);
                 return Ok(object.committed_at(revision).map_or_else(Creation::CommitFailed, Creation::Created));
             }
             Ok(Commit::Refused(0)) => return Ok(Creation::NameTaken(name.clone())),

@@ -81,6 +81,7 @@ async fn try_delete(
         _ => Allocations::default(),
     };
 
+    let old_bytes = stored.bytes.len();
     let (mut object, gone) = match decision {
         Deletion::Pending => return Ok(Some(Deleted::Marked(stored.object))),
         Deletion::DeleteNow => {
@@ -102,6 +103,7 @@ async fn try_delete(
             Commit::Done(revision) => meta::set_resource_version(&mut object, revision.unsigned_abs()),
             Commit::Refused(_) => return Ok(None),
         }
+        pipeline.space.record(request, super::space::write(old_bytes, if gone { 0 } else { old_bytes }));
     }
     Ok(Some(if gone { Deleted::Gone(object) } else { Deleted::Marked(object) }))
 }

@@ -10,6 +10,7 @@ mod pipeline;
 mod quota;
 mod reconcile;
 mod requests;
+mod space;
 mod update;
 mod written;
 

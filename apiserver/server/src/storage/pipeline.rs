@@ -1,6 +1,7 @@
 //! What all writes of a server share.
 
 use super::quota::QuotaLocks;
+use super::space::Space;
 use crate::admission::Chain;
 use crate::authz::Authorizer;
 use crate::http::BodyBudget;
@@ -16,6 +17,8 @@ pub struct Pipeline {
     pub admission: Chain,
     /// The ranges of ClusterIPs and node ports.
     pub allocator: Allocator,
+    /// The namespaces' bytes.
+    pub space: Space,
     /// An update that creates its object needs a further permission.
     pub(super) authorizer: Arc<Authorizer>,
     /// Requests that no client has sent are charged too.
@@ -31,6 +34,14 @@ impl Pipeline {
         authorizer: Arc<Authorizer>,
         bodies: BodyBudget,
     ) -> Self {
-        Self { objects, admission, allocator, authorizer, bodies, quota_locks: QuotaLocks::default() }
+        Self {
+            objects,
+            admission,
+            allocator,
+            space: Space::new(),
+            authorizer,
+            bodies,
+            quota_locks: QuotaLocks::default(),
+        }
     }
 }

@@ -211,6 +211,24 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn the_store_runs_no_batch_whose_responses_would_exceed_its_budget() {
+        let (_running, store) = RunningStore::start().await;
+        let mut large = create("/r/large");
+        large.puts[0].1 = vec![0; 1_400_000].into();
+        store.commit(&large).await.unwrap();
+
+        let codes = async |key: &str| {
+            let conflict = Txn { checks: vec![absent(key); 16], ..create("/r/new") };
+            let txns = vec![crate::store::txn::encode(&conflict, None); 16];
+            let response = BatchClient::new(store.channel().1).batch_txn(BatchTxnRequest { txns }).await.unwrap();
+            response.into_inner().results.iter().map(|result| result.code).collect::<BTreeSet<_>>()
+        };
+
+        assert_eq!(codes("/r/large").await, [Code::Unimplemented.into()].into());
+        assert_eq!(codes("/r/absent").await, [Code::Ok.into()].into());
+    }
+
+    #[tokio::test]
     async fn the_store_rejects_a_batch_above_the_limit() {
         let (_running, store) = RunningStore::start().await;
         let txns = vec![TxnRequest::default(); BATCH_TXNS_MAX + 1];

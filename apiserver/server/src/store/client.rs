@@ -27,6 +27,7 @@ use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 use tower::ServiceExt as _;
+use xebec_apiserver_core::space::StoreUsage;
 use xebec_pki::TlsConnector;
 use xebec_proto::Latencies;
 use xebec_proto::etcdserverpb::cluster_client::ClusterClient;
@@ -247,6 +248,12 @@ impl Store {
         .await
     }
 
+    /// As [`Self::list`] at the current revision, with the values as they are stored.
+    pub async fn list_encrypted(&self, start: &[u8], end: &[u8], limit: i64) -> Result<Page, StoreError> {
+        let (key, range_end) = (Bytes::copy_from_slice(start), Bytes::copy_from_slice(end));
+        self.range_encrypted(RangeRequest { key, range_end, limit, ..Default::default() }).await
+    }
+
     /// The store's revision now, linearizably: every write acknowledged before this call is at or below it.
     pub async fn current_revision(&self) -> Result<i64, StoreError> {
         let request = RangeRequest {
@@ -274,13 +281,18 @@ impl Store {
         }
     }
 
-    /// Whether the store has raised NOSPACE.
-    pub async fn is_full(&self) -> Result<bool, StoreError> {
+    /// What one member says of its space, and its revision.
+    pub async fn usage(&self) -> Result<(StoreUsage, i64), StoreError> {
         let mut client = MaintenanceClient::new(self.channel().1);
         let status = within_timeout(self.timeouts.attempt(), StatusRequest {}, |request| client.status(request)).await;
+        let status = status.map_err(|status| StoreError::Unavailable(status.message().to_owned()))?;
 
-        let alarms = status.map_err(|status| StoreError::Unavailable(status.message().to_owned()))?.errors;
-        Ok(alarms.iter().any(|alarm| alarm.contains("alarm:NOSPACE")))
+        let usage = StoreUsage {
+            used_bytes: status.db_size_in_use.unsigned_abs(),
+            limit_bytes: status.db_size_quota.unsigned_abs(),
+            is_full: status.errors.iter().any(|alarm| alarm.contains("alarm:NOSPACE")),
+        };
+        Ok((usage, status.header.map_or(0, |header| header.revision)))
     }
 
     /// The size of one member's database.

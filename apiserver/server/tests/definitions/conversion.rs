@@ -299,3 +299,20 @@ async fn a_placeholder_neither_replaces_a_ca_bundle_nor_establishes_a_definition
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_webhook_whose_calls_keep_failing_is_in_the_self_check_until_one_succeeds() {
+    let world = World::new();
+    let (api, _mock) = set_up(&world).await;
+    api.create(V1, &v1("bad", "rubbish:80")).await;
+    api.create(V1, &v1("good", "a:80")).await;
+    let failing = async || api.get("/xebec.io/v1/selfcheck").await.1["failingConversions"].take();
+
+    for _ in 0..3 {
+        assert_eq!(api.get(&format!("{V2}/bad")).await.0, StatusCode::INTERNAL_SERVER_ERROR);
+    }
+    assert_eq!(failing().await["widgets.example.com"]["count"], 3);
+
+    api.get(&format!("{V2}/good")).await;
+    assert_eq!(failing().await, json!({}));
+}

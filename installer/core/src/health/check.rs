@@ -20,12 +20,16 @@ pub enum Check {
     NodeAccess,
     /// Each API server accepts a ServiceAccount token that was issued earlier.
     Tokens,
+    /// The scheduler and the controllers have their built-in permissions.
+    ControlLoopAccess,
     /// The scheduler and the controllers have leaders, and act on new objects.
     ControlLoops,
     /// The certificate that each node uses has time left.
     NodeCertificates,
     /// Each node reports, and is ready.
     Nodes,
+    /// Each API server can call the kubelets of ready nodes.
+    Kubelets,
     /// Each node reaches its neighbors' pod ranges, with large packets too.
     PodNetwork,
     /// Each node's rules follow the Services.
@@ -34,12 +38,14 @@ pub enum Check {
     NetworkPolicies,
     /// Each node's DNS answers.
     Dns,
-    /// Each admission webhook can be called, and denies no controller its pods.
+    /// Each webhook can be called, and neither one nor an admission policy denies a controller its pods.
     Webhooks,
     /// Each aggregated API is available.
     AggregatedApis,
     /// No quota denies a controller its pods.
     Quotas,
+    /// The store and the masters' memory have room for every namespace to grow.
+    Space,
     /// The masters' certificates and CAs have time left.
     Certificates,
     /// The newest backup is recent, and has the keys that its data needs.
@@ -53,7 +59,7 @@ pub enum Check {
 }
 
 impl Check {
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 25] = [
         Self::Masters,
         Self::StoreWrites,
         Self::StoredObjects,
@@ -61,9 +67,11 @@ impl Check {
         Self::VirtualIp,
         Self::NodeAccess,
         Self::Tokens,
+        Self::ControlLoopAccess,
         Self::ControlLoops,
         Self::NodeCertificates,
         Self::Nodes,
+        Self::Kubelets,
         Self::PodNetwork,
         Self::ServiceRules,
         Self::NetworkPolicies,
@@ -71,6 +79,7 @@ impl Check {
         Self::Webhooks,
         Self::AggregatedApis,
         Self::Quotas,
+        Self::Space,
         Self::Certificates,
         Self::Backups,
         Self::Configuration,
@@ -88,9 +97,11 @@ impl Check {
             Self::VirtualIp => "virtual-ip",
             Self::NodeAccess => "node-access",
             Self::Tokens => "tokens",
+            Self::ControlLoopAccess => "control-loop-access",
             Self::ControlLoops => "control-loops",
             Self::NodeCertificates => "node-certificates",
             Self::Nodes => "nodes",
+            Self::Kubelets => "kubelets",
             Self::PodNetwork => "pod-network",
             Self::ServiceRules => "service-rules",
             Self::NetworkPolicies => "network-policies",
@@ -98,6 +109,7 @@ impl Check {
             Self::Webhooks => "webhooks",
             Self::AggregatedApis => "aggregated-apis",
             Self::Quotas => "quotas",
+            Self::Space => "space",
             Self::Certificates => "certificates",
             Self::Backups => "backups",
             Self::Configuration => "configuration",

@@ -99,7 +99,8 @@ impl Finding {
             (Masters | StoreWrites, _) => is_failure && is_of_cluster && is_general_silence,
             (StoredObjects, WatchCaches) | (NodeCertificates, Nodes) => has_same_subjects,
             (NodeAccess, Nodes | ServiceRules | NetworkPolicies) => true,
-            (Nodes | PodNetwork, Webhooks | AggregatedApis) => has_its_pods,
+            (ControlLoopAccess, ControlLoops | NetworkPolicies) => true,
+            (Nodes | Kubelets | PodNetwork, Webhooks | AggregatedApis) => has_its_pods,
             (Webhooks, _) => self.blocks_leases && is_general_silence,
             _ => false,
         }

@@ -8,11 +8,13 @@
 
 mod check;
 mod comparison;
+mod failed_calls;
 pub(crate) mod finding;
 mod list;
 pub mod network;
 mod record;
 pub mod servers;
+pub mod space;
 pub mod workloads;
 
 pub use check::Check;

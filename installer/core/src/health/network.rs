@@ -40,6 +40,7 @@ pub enum Part {
     NetworkPolicies,
     Dns,
     Forwarding,
+    Firewall,
     /// The path to the pods of this node.
     Peer(String),
     /// The same, only for packets of the pods' MTU.
@@ -86,6 +87,11 @@ fn of_own_part(node: &str, Failure { part, since, error }: &Failure) -> Option<F
             "forwards no packets of its pods",
             "run `systemctl restart xebec-node` there, and correct /etc/sysctl.d",
         ),
+        Part::Firewall => (
+            Check::PodNetwork,
+            "drops the packets of its pods",
+            "look for the rule with `nft list ruleset` there, and see \"Firewalls\" on the networking page",
+        ),
         Part::Peer(_) | Part::LargePackets(_) => return None,
     };
 
@@ -93,9 +99,11 @@ fn of_own_part(node: &str, Failure { part, since, error }: &Failure) -> Option<F
     Some(Finding::warning(check, message).of(node).since(Some(*since)))
 }
 
-/// A peer that is not ready, or that does not promise a response, is silent for another reason. So is one without DNS.
+/// A peer that is not ready, or that does not promise a response, is silent for another reason. So is one without DNS,
+/// or whose firewall is named already.
 fn failed_paths<'a>(agents: &BTreeMap<&'a String, &'a Agent>) -> Paths<'a> {
-    let responds = |agent: &&Agent| agent.responds_to_probes && agent.failures.iter().all(|own| own.part != Part::Dns);
+    let explains_silence = |own: &Failure| matches!(own.part, Part::Dns | Part::Firewall);
+    let responds = |agent: &&Agent| agent.responds_to_probes && !agent.failures.iter().any(explains_silence);
 
     let mut paths = Paths::new();
     for (node, agent) in agents {

@@ -6,8 +6,9 @@ use jiff::Timestamp;
 use serde::Deserialize;
 
 use super::{
-    Check, Finding,
+    Check, Finding, failed_calls,
     finding::{bounded, printable},
+    space::{self, Space},
 };
 use crate::names::listed;
 
@@ -19,8 +20,22 @@ pub struct SelfCheck {
     /// By resource, the error.
     pub unreadable: BTreeMap<String, String>,
     pub failing_webhooks: Vec<FailingWebhook>,
+    /// By CRD.
+    pub failing_conversions: BTreeMap<String, FailedCalls>,
+    pub kubelets: Kubelets,
+    pub space: Space,
+    /// `RESOURCE/NAME` of the control loops' roles and bindings that lack something built in.
+    pub incomplete_roles: Vec<String>,
     /// By node, when the certificate that it uses expires, in seconds since the epoch.
     pub expiring_nodes: BTreeMap<String, i64>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Kubelets {
+    /// By node.
+    pub unreachable: BTreeMap<String, FailedCalls>,
+    pub reaches_others: bool,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -87,6 +102,10 @@ pub fn findings(servers: &Servers, now: Timestamp) -> Vec<Finding> {
     }
 
     findings.extend(refused_credentials(servers));
+    findings.extend(incomplete_roles(servers));
+    findings.extend(failed_calls::of_kubelets(servers));
+    findings.extend(failed_calls::of_conversions(servers));
+    findings.extend(space::finding(servers));
     findings.extend(expiring_nodes(servers, now));
     findings.extend(outdated(servers));
     findings
@@ -137,6 +156,18 @@ fn refused_credentials(servers: &Servers) -> Vec<Finding> {
         findings.push(Finding::failure(Check::Tokens, message));
     }
     findings
+}
+
+fn incomplete_roles(servers: &Servers) -> Option<Finding> {
+    let mut lists = servers.values().map(|server| &server.self_check.incomplete_roles);
+    let subjects = lists.find(|list| !list.is_empty())?.clone();
+
+    let message = format!(
+        "The scheduler or a controller lacks permissions, since {} was changed or deleted: run `systemctl restart xebec-master` on one \
+         master, which restores it.",
+        listed(&subjects)
+    );
+    Some(Finding { subjects, ..Finding::warning(Check::ControlLoopAccess, message) })
 }
 
 fn expiring_nodes(servers: &Servers, now: Timestamp) -> Vec<Finding> {
@@ -225,6 +256,11 @@ mod tests {
                 Server { refused_node: Some("n1".into()), ..base() },
                 Check::NodeAccess,
                 "The heartbeats of nodes such as n1 are forbidden on m2:",
+            ),
+            (
+                with_self_check(json!({"incompleteRoles": ["clusterrolebindings/system:kube-scheduler"]})),
+                Check::ControlLoopAccess,
+                "The scheduler or a controller lacks permissions, since clusterrolebindings/system:kube-scheduler",
             ),
             (
                 Server { rejects_token: true, ..base() },

@@ -1,4 +1,4 @@
-//! What follows from objects that wait: for the scheduler, for a controller, or because a quota or a webhook denies their pods.
+//! What follows from objects that wait: for the scheduler, for a controller, or because admission denies their pods.
 //!
 //! A user sees the denial of a request. Nobody sees that of a controller's, but in an Event.
 
@@ -32,6 +32,31 @@ pub struct Denial {
 enum Denier {
     Quota { namespace: String, name: String },
     Webhook(String),
+    Policy(String),
+}
+
+/// What can deny pods, as far as it still exists.
+pub struct Deniers<'a> {
+    /// A list of ResourceQuotas.
+    pub quotas: &'a Value,
+    /// A list of ValidatingAdmissionPolicyBindings.
+    pub policy_bindings: &'a Value,
+    pub webhooks: Vec<&'a str>,
+}
+
+impl Deniers<'_> {
+    pub fn is_empty(&self) -> bool {
+        self.webhooks.is_empty() && items(self.quotas).chain(items(self.policy_bindings)).next().is_none()
+    }
+
+    fn contains(&self, denier: &Denier) -> bool {
+        match denier {
+            Denier::Webhook(name) => self.webhooks.contains(&name.as_str()),
+            Denier::Policy(name) => items(self.policy_bindings).any(|binding| binding["spec"]["policyName"] == *name),
+            Denier::Quota { namespace, name } => items(self.quotas)
+                .any(|quota| quota["metadata"]["namespace"] == *namespace && quota["metadata"]["name"] == *name),
+        }
+    }
 }
 
 fn text(value: &Value) -> &str {
@@ -94,20 +119,19 @@ fn longest_waiting<'a>(objects: impl Iterator<Item = &'a Value>, now: Timestamp)
 }
 
 /// From a list of Events with the reason `FailedCreate`: for each owner the latest, if that is a recent denial by one of the
-/// `quotas`, which is a list too, or by one of the `webhooks`.
-pub fn denials(events: &Value, quotas: &Value, webhooks: &[&str], now: Timestamp) -> Vec<Denial> {
+/// `deniers`.
+pub fn denials(events: &Value, deniers: &Deniers<'_>, now: Timestamp) -> Vec<Denial> {
     let last = |event: &Value| time(&event["lastTimestamp"]).or_else(|| time(&event["eventTime"]));
     let mut recent: Vec<_> =
         items(events).filter(|event| last(event).is_some_and(|last| now.duration_since(last) < RETRY_MAX)).collect();
     recent.sort_by_key(|event| last(event));
 
-    let exists = |denier: &Denier| match denier {
-        Denier::Webhook(name) => webhooks.contains(&name.as_str()),
-        Denier::Quota { namespace, name } => items(quotas)
-            .any(|quota| quota["metadata"]["namespace"] == *namespace && quota["metadata"]["name"] == *name),
-    };
     let by_owner: BTreeMap<_, _> = recent.into_iter().filter_map(|event| Some((owner_path(event)?, event))).collect();
-    by_owner.into_iter().filter_map(|(path, event)| denial(path, event)).filter(|denial| exists(&denial.by)).collect()
+    by_owner
+        .into_iter()
+        .filter_map(|(path, event)| denial(path, event))
+        .filter(|denial| deniers.contains(&denial.by))
+        .collect()
 }
 
 /// Whoever may write an Event chooses its object, so only a plain name in the Event's own namespace becomes a path.
@@ -136,12 +160,12 @@ fn denial(owner_path: String, event: &Value) -> Option<Denial> {
 
     let owner = &event["involvedObject"];
     let owner = format!("{} {namespace}/{}", text(&owner["kind"]), text(&owner["name"]));
-    let by = match between("admission webhook \"", "\" denied") {
-        Some(webhook) => Denier::Webhook(webhook),
-        None => Denier::Quota {
-            namespace,
-            name: between("exceeded quota: ", ",").or_else(|| between("failed quota: ", ":"))?,
-        },
+    let by = if let Some(webhook) = between("admission webhook \"", "\" denied") {
+        Denier::Webhook(webhook)
+    } else if let Some(policy) = between("ValidatingAdmissionPolicy '", "'") {
+        Denier::Policy(policy)
+    } else {
+        Denier::Quota { namespace, name: between("exceeded quota: ", ",").or_else(|| between("failed quota: ", ":"))? }
     };
     Some(Denial { owner_path, owner, by })
 }
@@ -161,7 +185,7 @@ pub fn lacks_pods(owner: &Value) -> bool {
     }
 }
 
-/// One finding for each quota and webhook.
+/// One finding for each quota, webhook and policy.
 pub fn of_denials(denials: &[Denial]) -> Vec<Finding> {
     let mut by_denier = BTreeMap::<&Denier, Vec<&Denial>>::new();
     for denial in denials {
@@ -184,6 +208,11 @@ pub fn of_denials(denials: &[Denial]) -> Vec<Finding> {
             Denier::Webhook(name) => {
                 let message =
                     format!("The webhook {} denies the pods of {owners}: for its reason, {events}.", printable(name));
+                Finding::warning(Check::Webhooks, message).of(name)
+            }
+            Denier::Policy(name) => {
+                let policy = format!("The ValidatingAdmissionPolicy {}", printable(name));
+                let message = format!("{policy} denies the pods of {owners}: for its reason, {events}.");
                 Finding::warning(Check::Webhooks, message).of(name)
             }
         }
@@ -219,7 +248,9 @@ mod tests {
 
     fn denied(events: Value) -> Vec<String> {
         let quotas = json!({"items": [{"metadata": {"namespace": "shop", "name": "q"}}]});
-        let denials = denials(&json!({"items": events}), &quotas, &["policy.example.com"], NOW);
+        let policy_bindings = &json!({"items": [{"spec": {"policyName": "owner"}}]});
+        let deniers = Deniers { quotas: &quotas, policy_bindings, webhooks: vec!["policy.example.com"] };
+        let denials = denials(&json!({"items": events}), &deniers, NOW);
         of_denials(&denials).into_iter().map(|finding| finding.message.split(':').next().unwrap().to_owned()).collect()
     }
 
@@ -267,6 +298,18 @@ mod tests {
                 "The webhook policy.example.com denies the pods of ReplicaSet shop/c",
                 "The quota shop/q denies the pods of ReplicaSet shop/a, ReplicaSet shop/b"
             ]
+        );
+    }
+
+    #[test]
+    fn an_admission_policy_is_named_while_it_is_bound() {
+        let by = |policy| {
+            format!("pods \"a\" is forbidden: ValidatingAdmissionPolicy '{policy}' with binding 'b' denied request: no")
+        };
+
+        assert_eq!(
+            denied(json!([event("a", 5, &by("owner")), event("b", 5, &by("unbound"))])),
+            ["The ValidatingAdmissionPolicy owner denies the pods of ReplicaSet shop/a"]
         );
     }
 

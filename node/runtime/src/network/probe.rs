@@ -12,6 +12,8 @@ use hickory_proto::{
 };
 use tokio::net::UdpSocket;
 
+use super::probe_sandbox::ProbeSandbox;
+
 /// A probe fails only if all its attempts do. The first large packet may also just discover the path's MTU.
 const ATTEMPTS_MAX: usize = 3;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -31,14 +33,31 @@ pub(super) async fn dns(server: SocketAddr, domain: &str) -> io::Result<()> {
 pub(super) async fn path(peer: SocketAddr, domain: &str, packet_bytes: usize) -> io::Result<()> {
     // One hop: without a route to the peer, the packet must not go beyond the default gateway.
     let socket = connect(peer).await?;
-    let header_bytes = match peer.ip() {
-        IpAddr::V4(_) => socket.set_ttl(1).map(|()| 28)?,
-        IpAddr::V6(_) => socket2::SockRef::from(&socket).set_unicast_hops_v6(1).map(|()| 48)?,
-    };
+    limit_hops(&socket, peer, 1)?;
+    let header_bytes = if peer.is_ipv4() { 28 } else { 48 };
 
     let mut packet = query(domain)?;
     packet.resize(packet.len().max(packet_bytes.saturating_sub(header_bytes)), 0);
     exchange(&socket, &packet).await.map(drop)
+}
+
+/// Succeeds if a server on this node, or on the next hop, responds to a pod.
+pub(super) async fn from_pod(sandbox: &ProbeSandbox, server: SocketAddr, domain: &str) -> io::Result<()> {
+    let socket = sandbox.bind(unspecified(server))?;
+    socket.set_nonblocking(true)?;
+    let socket = UdpSocket::from_std(socket)?;
+
+    socket.connect(server).await?;
+    limit_hops(&socket, server, 2)?;
+    exchange(&socket, &query(domain)?).await.map(drop)
+}
+
+fn limit_hops(socket: &UdpSocket, server: SocketAddr, hops: u32) -> io::Result<()> {
+    if server.is_ipv4() { socket.set_ttl(hops) } else { socket2::SockRef::from(socket).set_unicast_hops_v6(hops) }
+}
+
+fn unspecified(like: SocketAddr) -> IpAddr {
+    if like.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() }
 }
 
 fn query(domain: &str) -> io::Result<Vec<u8>> {
@@ -49,8 +68,7 @@ fn query(domain: &str) -> io::Result<Vec<u8>> {
 }
 
 async fn connect(server: SocketAddr) -> io::Result<UdpSocket> {
-    let any: IpAddr = if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind((any, 0)).await?;
+    let socket = UdpSocket::bind((unspecified(server), 0)).await?;
     socket.connect(server).await?;
     Ok(socket)
 }

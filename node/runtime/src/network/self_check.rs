@@ -2,7 +2,12 @@
 //!
 //! Nothing acts on the report but `xebec status` and the commands that compare it. A failure here never makes the node unready.
 
-use std::{fs, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    fs,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::future::join_all;
 use ipnet::IpNet;
@@ -13,7 +18,7 @@ use kube::{
     api::{Patch, PatchParams},
 };
 use serde_json::json;
-use tokio::time::Instant;
+use tokio::{task::spawn_blocking, time::Instant};
 use xebec_api::typed::pod_cidr;
 use xebec_client::{Cache, ObjectKey, error_text::with_causes, jitter};
 use xebec_node_core::{
@@ -22,12 +27,14 @@ use xebec_node_core::{
     self_check::{ANNOTATION, Failures, Part, Report, neighbors},
 };
 
-use super::{Network, probe};
+use super::{Network, probe, probe_sandbox::ProbeSandbox};
 use crate::{dns, network_policy::Enforcer};
 
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The part by which it varies, so that nodes that started together spread out.
 const JITTER: f64 = 0.1;
+/// Peers that are tried in a row from the sandbox.
+const POD_PROBES_MAX: usize = 2;
 
 #[derive(Clone)]
 pub(super) struct SelfCheck {
@@ -41,13 +48,18 @@ impl SelfCheck {
     pub(super) async fn run(self) {
         let started = Instant::now();
         let mut failures = Failures::default();
+        let mut sandbox = None;
         loop {
             // First, since the services have only just been started.
             tokio::time::sleep(jitter(INTERVAL, JITTER)).await;
 
-            let (of_dns, of_peers) = tokio::join!(self.dns_error(), self.peer_errors());
+            let peers = if self.routes_pods() { self.peers() } else { Vec::new() };
+            let (of_dns, of_peers) = tokio::join!(self.dns_error(), self.peer_errors(&peers));
             let mut errors = self.rule_errors();
             errors.extend(of_dns.into_iter().chain(of_peers));
+
+            let servers = self.reached_servers(&peers, &errors);
+            errors.extend(self.firewall_error(&mut sandbox, &servers).await);
 
             let failures = failures.update(errors, started.elapsed(), Timestamp::now());
             self.publish(&Report { responds_to_probes: self.responds_to_probes(), failures }).await;
@@ -102,14 +114,69 @@ impl SelfCheck {
         None
     }
 
-    async fn peer_errors(&self) -> Vec<(Part, String)> {
-        let peers = if self.routes_pods() { self.peers() } else { Vec::new() };
+    /// The servers that have just responded to the node itself: its DNS, and peers. Each group has those of one kind and family.
+    fn reached_servers(&self, peers: &[(String, IpNet)], errors: &[(Part, String)]) -> Vec<Vec<IpAddr>> {
+        let has_failed = |wanted: Part| errors.iter().any(|(part, _)| *part == wanted);
+        let mut groups = Vec::new();
+        if !has_failed(Part::Dns) {
+            groups.extend(self.network.dns_addresses().into_iter().map(|address| vec![address]));
+        }
+
+        if !has_failed(Part::Forwarding) {
+            let reached = peers.iter().filter(|(name, _)| !has_failed(Part::Peer(name.clone())));
+            let (ipv4, ipv6) = reached.map(|(_, range)| range.network()).partition(IpAddr::is_ipv4);
+            groups.extend([ipv4, ipv6]);
+        }
+        groups
+    }
+
+    /// Asks the same servers as a pod would. Another enforcer of NetworkPolicies may drop what is not from a pod that it knows.
+    async fn firewall_error(
+        &self,
+        sandbox: &mut Option<ProbeSandbox>,
+        servers: &[Vec<IpAddr>],
+    ) -> Option<(Part, String)> {
+        let ranges = self.own_ranges();
+        if !self.routes_pods() || self.enforcer.is_none() || ranges.is_empty() {
+            return None;
+        }
+        if sandbox.as_ref().is_none_or(|sandbox| sandbox.ranges != ranges) {
+            let created = spawn_blocking(move || ProbeSandbox::create(ranges)).await.ok()?;
+            *sandbox =
+                created.inspect_err(|error| tracing::debug!(%error, "failed to create the probes' sandbox")).ok();
+        }
+
+        let current = sandbox.as_ref()?;
+        let probes = servers.iter().map(|group| self.pod_error(current, group));
+        let error = join_all(probes).await.into_iter().flatten().next()?;
+
+        // Without its routes, the sandbox itself is at fault. The next round has a new one.
+        let used = sandbox.take()?;
+        *sandbox = spawn_blocking(move || used.is_attached().then_some(used)).await.ok()?;
+        sandbox.is_some().then_some((Part::Firewall, error))
+    }
+
+    /// One response is enough, since a single peer's silence may be its own firewall's doing.
+    async fn pod_error(&self, sandbox: &ProbeSandbox, servers: &[IpAddr]) -> Option<String> {
+        let has_family =
+            |server: &&IpAddr| sandbox.ranges.iter().any(|range| range.addr().is_ipv4() == server.is_ipv4());
+
+        let mut last_error = None;
+        for server in servers.iter().filter(has_family).take(POD_PROBES_MAX) {
+            let server = SocketAddr::new(*server, dns::PORT);
+            let error = probe::from_pod(sandbox, server, &self.network.config.cluster_domain).await.err()?;
+            last_error = Some(format!("{server} responds to the node, but not to a pod: {error}"));
+        }
+        last_error
+    }
+
+    async fn peer_errors(&self, peers: &[(String, IpNet)]) -> Vec<(Part, String)> {
         if peers.is_empty() {
             return Vec::new();
         }
 
         let mtu = self.network.pod_mtu().await.unwrap_or(0) as usize;
-        let errors = join_all(peers.into_iter().map(|(name, range)| self.peer_error(name, range, mtu))).await;
+        let errors = join_all(peers.iter().map(|(name, range)| self.peer_error(name.clone(), *range, mtu))).await;
         errors.into_iter().flatten().collect()
     }
 
@@ -124,9 +191,14 @@ impl SelfCheck {
         })
     }
 
+    fn own_ranges(&self) -> Vec<IpNet> {
+        let Network { nodes, node_name, .. } = &self.network;
+        nodes.cache.get(&ObjectKey::cluster(node_name)).as_deref().map(pod_cidr::claimed).unwrap_or_default()
+    }
+
     fn peers(&self) -> Vec<(String, IpNet)> {
         let Network { nodes, node_name, .. } = &self.network;
-        let own = nodes.cache.get(&ObjectKey::cluster(node_name)).as_deref().map(pod_cidr::claimed).unwrap_or_default();
+        let own = self.own_ranges();
 
         let all = nodes.cache.list();
         let others = all.iter().map(AsRef::as_ref).filter(|node| node.metadata.name.as_ref() != Some(node_name));

@@ -1,14 +1,14 @@
-//! Whether the calls to a webhook keep failing. Its pods may be ready all the same, as with a wrong `caBundle`.
+//! Whether the calls to a webhook or a kubelet keep failing. It may be ready all the same, as with a wrong `caBundle`.
 
 use jiff::{SignedDuration, Timestamp};
 use parking_lot::Mutex;
 use serde::Serialize;
 
-/// Calls that must fail in a row. A single one fails when the webhook's pod is replaced.
+/// Calls that must fail in a row. A single one fails when a webhook's pod is replaced.
 const FAILURES_MIN: u32 = 3;
 /// Time for which failed calls count. Only another call would show a repair, and it may never come.
 const REMEMBERED: SignedDuration = SignedDuration::from_secs(120);
-/// The error may quote the webhook's response.
+/// The error may quote the response.
 const ERROR_CHARS_MAX: usize = 300;
 
 /// The calls that have failed since the last that did not.
@@ -33,6 +33,10 @@ impl FailedCalls {
             last: now,
             error: error.chars().take(ERROR_CHARS_MAX).collect(),
         });
+    }
+
+    pub(super) fn is_forgotten(&self, now: Timestamp) -> bool {
+        self.0.lock().as_ref().is_none_or(|failures| now.duration_since(failures.last) > REMEMBERED)
     }
 
     pub fn lasting(&self, now: Timestamp) -> Option<Failures> {

@@ -1,0 +1,85 @@
+//! Counts the stored bytes of each namespace for the [ledger](xebec_apiserver_core::space), and publishes the largest as metrics.
+//!
+//! It reads the store, since only the resources that somebody watches have a cache. So it is rare while nothing grows.
+
+use crate::objects::Objects;
+use crate::storage::Pipeline;
+use crate::store::{StoreError, prefix_end};
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use xebec_apiserver_core::space::NamespaceUsage;
+use xebec_metrics::Gauge;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The bounds of the interval between two counts.
+const INTERVAL_MIN: Duration = Duration::from_secs(10);
+const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
+/// The pause after a count is at least so many times what it took.
+const PAUSE_FACTOR: u32 = 20;
+const PAGE_KEYS: i64 = 500;
+
+static STORED: Gauge = Gauge::new("xebec_namespace_stored_bytes", "Bytes of the objects of the ten largest namespaces");
+static REWRITTEN: Gauge = Gauge::new(
+    "xebec_namespace_rewritten_bytes",
+    "Bytes of their versions that were replaced or deleted through this server in the last minutes",
+);
+
+/// Runs for ever.
+pub async fn count_namespace_sizes(pipeline: Arc<Pipeline>) {
+    let mut counted_at = Instant::now();
+    let mut pause = Duration::ZERO;
+    let mut published = Vec::new();
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let needs_count = pipeline.space.ledger().needs_count();
+        if counted_at.elapsed() >= if needs_count { pause } else { INTERVAL_MAX } {
+            let started = Instant::now();
+            match stored_bytes(&pipeline.objects).await {
+                Ok(stored) => pipeline.space.ledger().set_stored(stored),
+                Err(error) => tracing::warn!(%error, "failed to count the namespaces' bytes; retrying"),
+            }
+            counted_at = Instant::now();
+            pause = (started.elapsed() * PAUSE_FACTOR).clamp(INTERVAL_MIN, INTERVAL_MAX);
+        }
+
+        let largest = pipeline.space.ledger().report().namespaces;
+        publish(&published, &largest);
+        published = largest;
+    }
+}
+
+/// By namespace; objects without one have the empty name.
+async fn stored_bytes(objects: &Objects) -> Result<HashMap<String, u64>, StoreError> {
+    let mut by_namespace = HashMap::<String, u64>::new();
+    for (prefix, served) in objects.stored_resources() {
+        let end = prefix_end(prefix.as_bytes());
+        let mut start = prefix.clone().into_bytes();
+        loop {
+            let page = objects.store.list_encrypted(&start, &end, PAGE_KEYS).await?;
+            for kv in &page.kvs {
+                let key = String::from_utf8_lossy(&kv.key[prefix.len()..]);
+                let namespace = key.split_once('/').filter(|_| served.descriptor.namespaced).unwrap_or_default().0;
+                *by_namespace.entry(namespace.to_owned()).or_default() += kv.value.len() as u64;
+            }
+
+            match page.kvs.last() {
+                Some(last) if page.more => start = [&last.key[..], &[0]].concat(),
+                _ => break,
+            }
+        }
+    }
+    Ok(by_namespace)
+}
+
+fn publish(before: &[NamespaceUsage], now: &[NamespaceUsage]) {
+    for gone in before.iter().filter(|old| now.iter().all(|usage| usage.name != old.name)) {
+        STORED.remove(&[("namespace", &gone.name)]);
+        REWRITTEN.remove(&[("namespace", &gone.name)]);
+    }
+    for usage in now {
+        STORED.set(&[("namespace", &usage.name)], usage.stored_bytes as f64);
+        REWRITTEN.set(&[("namespace", &usage.name)], usage.rewritten_bytes as f64);
+    }
+}
