@@ -175,6 +175,10 @@ enum Bench {
         --config-percent N (10) --idle-seconds N (120) --soak DURATION --soak-rate N (60)"
     )]
     Scale(Forwarded),
+    /// What one careless tenant takes from a quiet one, on three masters with a memory cap
+    #[command(after_help = "--phases NAMES --memory-mib N (4096) --large-objects N (500) --small-objects N (100000) \
+        --informers N (1000) --seconds N (15) --nodes N (10)")]
+    Neighbors(Forwarded),
     /// The store's write gap after its leader is killed and after it loses power, beside another build's
     Failover(bench::failover::Flags),
     /// The store: the same workloads on three Xebec members and three etcd members, as a table of ratios
@@ -244,6 +248,7 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::Bench { what: Bench::Cluster } => bench::cluster::run(),
         Command::Bench { what: Bench::Apiserver(Forwarded { words }) } => bench::control_plane::apiserver(&words),
         Command::Bench { what: Bench::Scale(Forwarded { words }) } => bench::control_plane::scale(&words),
+        Command::Bench { what: Bench::Neighbors(Forwarded { words }) } => bench::control_plane::neighbors(&words),
         Command::Bench { what: Bench::Failover(flags) } => bench::failover::run(&flags),
         Command::Bench { what: Bench::Store { against, options } } => bench::store::run(against.as_deref(), &options),
     }

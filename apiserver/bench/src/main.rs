@@ -1,4 +1,4 @@
-//! The load generators of `cargo xtask bench apiserver` and `cargo xtask bench scale`, and `cargo xtask parity api`,
+//! The load generators of `cargo xtask bench apiserver`, `scale` and `neighbors`, and `cargo xtask parity api`,
 //! which starts the same servers.
 
 #![forbid(unsafe_code)]
@@ -34,6 +34,8 @@ enum Benchmark {
     Apiserver(compare::Flags),
     /// Three masters with many hollow nodes and pods
     Scale(scale::Flags),
+    /// One careless tenant beside a quiet one
+    Neighbors(scale::neighbors::Flags),
     /// The same requests to kube-apiserver and to Xebec, with their responses compared
     Parity(parity::Flags),
 }
@@ -55,6 +57,7 @@ async fn main() -> Result<()> {
     let run = async {
         match benchmark {
             Benchmark::Apiserver(flags) => compare::run(&xebec, dir.path(), &flags).await,
+            Benchmark::Neighbors(flags) => scale::neighbors::run(&xebec, dir.path(), &flags).await,
             Benchmark::Parity(flags) => parity::run(&xebec, dir.path(), &flags).await,
             Benchmark::Scale(flags) => scale::run(&xebec, dir.path(), &flags).await,
         }

@@ -29,6 +29,12 @@ pub fn scale(options: &[String]) -> Result<()> {
     build::run_visibly(command.args(options.iter().filter(|option| *option != NO_STOCK)))
 }
 
+/// Runs a careless tenant beside a quiet one, and prints what that one has met.
+pub fn neighbors(options: &[String]) -> Result<()> {
+    build::install_missing(Need::Build)?;
+    build::run_visibly(load(&build::xebec(Profile::Release)?, "neighbors")?.args(options))
+}
+
 fn add_stock_programs(command: &mut Command) -> Result<()> {
     command.arg("--etcd").arg(build::etcd()?.join("etcd"));
     command.arg("--kubernetes").arg(stock::programs()?);

@@ -45,7 +45,7 @@ pub struct Cluster {
     pub is_stock: bool,
     pub credentials: Credentials,
     pub servers: Vec<String>,
-    kubeconfig: String,
+    pub kubeconfig: String,
     pub api: Api,
     pub observer: Observer,
     nodes: Vec<Process>,

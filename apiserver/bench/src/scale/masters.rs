@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result};
 use super::stock;
 use crate::{compare::side::Programs, credentials::Credentials, processes::Process};
 
-const MASTERS: usize = 3;
+pub const MASTERS: usize = 3;
 /// The default range is enough for only 256 nodes.
 pub const CLUSTER_CIDR: &str = "10.128.0.0/9";
 /// What Xebec's control loops and the stock ones log when they win an election.
@@ -92,6 +92,23 @@ impl Master {
         self.processes.push(Process::start(dir, &self.name, command)?);
         self.last_log = None;
         Ok(())
+    }
+
+    /// From its next start on, it runs in the cgroup with this `cgroup.procs`.
+    pub fn start_in_cgroup(&mut self, processes_file: PathBuf) -> Result<()> {
+        let master = self.command.as_ref().context("a stock master cannot be restarted")?;
+        let mut command = Command::new("sh");
+        command.args(["-c", r#"echo $$ >"$0" && exec "$@""#]).arg(processes_file);
+        command.arg(master.get_program()).args(master.get_args());
+        self.command = Some(command);
+        Ok(())
+    }
+
+    /// Lets it exit by itself.
+    pub async fn stop(&mut self) -> Result<()> {
+        let process = self.processes.pop().context("the master does not run")?;
+        self.last_log = Some(process.log.clone());
+        process.stop().await
     }
 
     /// The kernel kills its children.

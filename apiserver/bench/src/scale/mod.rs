@@ -10,6 +10,7 @@ mod job;
 mod latencies;
 mod levelling;
 mod masters;
+pub mod neighbors;
 mod observer;
 mod report;
 mod soak;

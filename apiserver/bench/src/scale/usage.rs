@@ -90,7 +90,7 @@ impl ProcessUsage {
     }
 }
 
-fn role(command_line: &str) -> &str {
+pub fn role(command_line: &str) -> &str {
     let arguments: Vec<&str> = command_line.split('\0').collect();
     match arguments[..] {
         [_, "master-child", child, ..] => child,

@@ -1,0 +1,229 @@
+//! What the careless tenant does. It needs no more than the role `admin` in its namespace.
+
+use std::{convert::Infallible, fmt, future::pending, time::Duration};
+
+use anyhow::{Result, bail};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use clap::ValueEnum;
+use http::StatusCode;
+use serde_json::{Value, json};
+use tokio::{task::JoinSet, time::sleep};
+use xebec_client::Connection;
+use xebec_store_rng::SeededRng;
+
+use super::Flags;
+use crate::{
+    api::{Api, JSON, MERGE, has_status},
+    load::{self, Length},
+    objects,
+};
+
+const LARGE_BYTES: usize = 1_000_000;
+/// Requests in flight while it fills a collection, and in a hot loop.
+const LARGE_WRITERS: usize = 4;
+const SMALL_WRITERS: usize = 32;
+/// What the informers list, and what the stalled readers do.
+const LISTED_PODS: usize = 3000;
+const STALLED_LIST_OBJECTS: usize = 50;
+const STALLED_READERS: usize = 200;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RELIST_PAUSE: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Phase {
+    LargeSecrets,
+    LargeConfigMaps,
+    LargePods,
+    LargeCustomResources,
+    SmallObjects,
+    UntilRefused,
+    /// They list at `resourceVersion=0`, and then watch
+    ListingInformers,
+    /// They watch with `sendInitialEvents`
+    StreamingInformers,
+    StalledReaders,
+    HotLoop,
+    EventFlood,
+}
+
+impl fmt::Display for Phase {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(self.to_possible_value().ok_or(fmt::Error)?.get_name())
+    }
+}
+
+pub struct Tenant<'a> {
+    connection: Connection,
+    api: Api,
+    pub namespace: String,
+    flags: &'a Flags,
+    /// [`LARGE_BYTES`] of text that hardly compresses.
+    large: String,
+}
+
+impl<'a> Tenant<'a> {
+    pub fn new(connection: Connection, namespace: String, flags: &'a Flags) -> Result<Self> {
+        let mut rng = SeededRng::new(1);
+        let bytes: Vec<u8> =
+            std::iter::repeat_with(|| rng.next().to_le_bytes()).flatten().take(LARGE_BYTES / 4 * 3).collect();
+        Ok(Self { api: Api(connection.client()?), connection, namespace, flags, large: STANDARD.encode(bytes) })
+    }
+
+    /// Creates the phase's objects, all of which must be accepted.
+    pub async fn prepare(&self, phase: Phase) -> Result<()> {
+        let (count, writers) = match phase {
+            Phase::LargeSecrets | Phase::LargeConfigMaps | Phase::LargePods | Phase::LargeCustomResources => {
+                (self.flags.large_objects, LARGE_WRITERS)
+            }
+            Phase::SmallObjects => (self.flags.small_objects, SMALL_WRITERS),
+            Phase::ListingInformers | Phase::StreamingInformers => (LISTED_PODS, SMALL_WRITERS),
+            Phase::StalledReaders => (STALLED_LIST_OBJECTS, LARGE_WRITERS),
+            Phase::HotLoop => (1, 1),
+            Phase::EventFlood => return Ok(()),
+            Phase::UntilRefused => return self.fill_until_refused().await,
+        };
+
+        let path = &self.collection(phase);
+        let create = async |_, number| self.api.create_with_retries(path, self.object(phase, number)).await;
+        load::drive(writers, Length::Requests(count), create).await.map(drop)
+    }
+
+    async fn fill_until_refused(&self) -> Result<()> {
+        let phase = Phase::UntilRefused;
+        let path = &self.collection(phase);
+        let create = async |_, number| self.api.create(path, self.object(phase, number)).await;
+
+        match load::drive(LARGE_WRITERS, Length::Requests(self.flags.memory_mib.try_into()?), create).await {
+            Ok(_) => bail!("as many megabytes were accepted as a master has memory"),
+            Err(error) if has_status(&error, StatusCode::FORBIDDEN) && error.to_string().contains("may not grow") => {
+                Ok(())
+            }
+            Err(error) => Err(error.context("the refusal does not name its cause")),
+        }
+    }
+
+    /// Runs until it is dropped. The tenant's own errors do not count.
+    pub async fn load(&self, phase: Phase) -> Result<Infallible> {
+        let path = &self.collection(phase);
+        match phase {
+            Phase::ListingInformers | Phase::StreamingInformers => self.run_informers(phase).await,
+            Phase::StalledReaders => {
+                let clients = (0..STALLED_READERS).map(|_| Ok(Api(self.connection.separate().client()?)));
+                let stall = async |api: Api| {
+                    let _unread = api.stream(path, JSON).await;
+                    sleep(RELIST_PAUSE).await;
+                };
+                let clients: Vec<_> = clients.collect::<Result<_>>()?;
+                self.repeat(STALLED_READERS, async |client, _| stall(clients[client].clone()).await).await
+            }
+            Phase::HotLoop => {
+                let touch = async |_, number: usize| {
+                    let change = json!({"data": {"round": number.to_string()}}).to_string();
+                    self.api.patch(&format!("{path}/object-0"), MERGE, change).await.ok();
+                };
+                self.repeat(LARGE_WRITERS, touch).await
+            }
+            Phase::EventFlood => {
+                self.repeat(SMALL_WRITERS, async |_, number| {
+                    drop(self.api.create(path, self.object(phase, number)).await)
+                })
+                .await
+            }
+            _ => loop {
+                self.api.download(path, JSON).await.ok();
+                sleep(RELIST_PAUSE).await;
+            },
+        }
+    }
+
+    async fn repeat(&self, clients: usize, request: impl AsyncFn(usize, usize)) -> Result<Infallible> {
+        let request = async |client, number| {
+            request(client, number).await;
+            // A request may fail without ever waiting.
+            tokio::task::yield_now().await;
+            Ok(())
+        };
+        load::drive(clients, Length::Time(Duration::MAX), request).await?;
+        pending().await
+    }
+
+    /// Each has a task and a connection of its own, and lists again whenever its watch ends.
+    async fn run_informers(&self, phase: Phase) -> Result<Infallible> {
+        let path = self.collection(phase);
+        let mut informers = JoinSet::new();
+        for _ in 0..self.flags.informers {
+            let api = Api(self.connection.separate().client()?);
+            let path = path.clone();
+            informers.spawn(async move {
+                loop {
+                    inform(&api, &path, phase).await.ok();
+                    sleep(RETRY_PAUSE).await;
+                }
+            });
+        }
+
+        let touch = async |_, number: usize| {
+            let change = json!({"metadata": {"annotations": {"round": number.to_string()}}}).to_string();
+            self.api.patch(&format!("{path}/object-0"), MERGE, change).await.ok();
+            sleep(RETRY_PAUSE).await;
+        };
+        self.repeat(1, touch).await
+    }
+
+    fn collection(&self, phase: Phase) -> String {
+        let (group, resource) = match phase {
+            Phase::LargeSecrets | Phase::UntilRefused => ("api/v1", "secrets"),
+            Phase::LargeConfigMaps | Phase::SmallObjects | Phase::StalledReaders | Phase::HotLoop => {
+                ("api/v1", "configmaps")
+            }
+            Phase::LargePods | Phase::ListingInformers | Phase::StreamingInformers => ("api/v1", "pods"),
+            Phase::LargeCustomResources => ("apis/example.com/v1", "queues"),
+            Phase::EventFlood => ("api/v1", "events"),
+        };
+        format!("/{group}/namespaces/{}/{resource}", self.namespace)
+    }
+
+    fn object(&self, phase: Phase, number: usize) -> String {
+        let large = &self.large;
+        let (api_version, kind, mut object) = match phase {
+            Phase::LargeSecrets | Phase::UntilRefused => ("v1", "Secret", json!({"stringData": {"state": large}})),
+            Phase::LargeConfigMaps | Phase::StalledReaders | Phase::HotLoop => {
+                ("v1", "ConfigMap", json!({"data": {"state": large}}))
+            }
+            Phase::SmallObjects => ("v1", "ConfigMap", json!({"data": {"state": large[..200]}})),
+            Phase::LargePods => ("v1", "Pod", pending_pod(large)),
+            Phase::ListingInformers | Phase::StreamingInformers => ("v1", "Pod", pending_pod(&large[..200])),
+            Phase::LargeCustomResources => (
+                "example.com/v1",
+                "Queue",
+                json!({"spec": {"capacity": 1, "consumers": [], "options": {"state": large}}}),
+            ),
+            Phase::EventFlood => {
+                let about = json!({"kind": "Pod", "namespace": self.namespace, "name": "web"});
+                ("v1", "Event", json!({"involvedObject": about, "reason": "BackOff", "message": large[..500]}))
+            }
+        };
+
+        let named = objects::named(api_version, kind, &format!("object-{number}"));
+        json_patch::merge(&mut object, &named);
+        object.to_string()
+    }
+}
+
+/// No node has its label, so that the scheduler keeps it.
+fn pending_pod(value: &str) -> Value {
+    let container =
+        json!({"name": "main", "image": "images.example.com/idle:1", "env": [{"name": "STATE", "value": value}]});
+    json!({"spec": {"nodeSelector": {"pool": "none"}, "containers": [container]}})
+}
+
+/// The generator decodes no list, so the first kind watches from the present instead of from its list's revision.
+async fn inform(api: &Api, path: &str, phase: Phase) -> Result<()> {
+    let watch = format!("{path}?watch=1&allowWatchBookmarks=true&resourceVersionMatch=NotOlderThan&sendInitialEvents");
+    if phase == Phase::StreamingInformers {
+        return api.download(&format!("{watch}=true"), JSON).await.map(drop);
+    }
+
+    api.download(&format!("{path}?resourceVersion=0&limit=500"), JSON).await?;
+    api.download(&format!("{watch}=false"), JSON).await.map(drop)
+}

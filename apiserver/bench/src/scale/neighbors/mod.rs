@@ -1,0 +1,274 @@
+//! One careless tenant beside a quiet one and an administrator (`docs/testing/neighbors.md`).
+
+mod bystanders;
+mod careless;
+mod memory;
+
+use std::{
+    cell::Cell,
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use clap::{Args, ValueEnum as _, value_parser};
+use serde_json::json;
+use tokio::time::sleep;
+use xebec_api::Release;
+use xebec_client::Connection;
+
+use super::{
+    cluster::{Cluster, RBAC},
+    masters,
+};
+use crate::{
+    api::{Api, until},
+    compare::side::Programs,
+    credentials::connect,
+    load, objects,
+};
+use bystanders::Bystanders;
+use careless::{Phase, Tenant};
+use memory::{MemoryCap, Peaks};
+
+/// Time for the elections that a restart has caused, and for its clients to connect again.
+const SETTLE: Duration = Duration::from_secs(3);
+const PERMISSIONS_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Args)]
+pub struct Flags {
+    /// The phases to run [default: all]
+    #[arg(long, value_delimiter = ',')]
+    phases: Vec<Phase>,
+    /// Memory of each master, in MiB
+    #[arg(long, default_value_t = 4096, value_parser = value_parser!(u64).range(256..))]
+    memory_mib: u64,
+    /// Objects of 1 MB in a phase of large ones
+    #[arg(long, default_value_t = 500)]
+    large_objects: usize,
+    /// Objects in the phase `small-objects`
+    #[arg(long, default_value_t = 100_000)]
+    small_objects: usize,
+    /// Informers that start at once
+    #[arg(long, default_value_t = 1000)]
+    informers: usize,
+    /// How long a phase's load runs before the restarts, and again after them
+    #[arg(long, default_value_t = 15)]
+    seconds: u64,
+    /// Hollow nodes
+    #[arg(long, default_value_t = 10)]
+    nodes: usize,
+}
+
+struct Benchmark<'a> {
+    xebec: &'a Path,
+    dir: &'a Path,
+    flags: &'a Flags,
+    cluster: Cluster,
+    /// Set while a master restarts, which cuts its watches and moves its leaderships.
+    is_restarting: &'a Cell<bool>,
+    /// Elections that restarts have caused.
+    excused_terms: usize,
+}
+
+/// One row of the report.
+struct Outcome {
+    phase: Phase,
+    seen: bystanders::Seen,
+    peaks: Peaks,
+    lost_nodes: usize,
+    lost_leaderships: usize,
+    took: Duration,
+}
+
+pub async fn run(xebec: &Path, dir: &Path, flags: &Flags) -> Result<()> {
+    let caps: Vec<_> =
+        (0..masters::MASTERS).map(|index| MemoryCap::new(index, flags.memory_mib)).collect::<Result<_>>()?;
+
+    // The oldest version, so that there is a higher one to rehearse.
+    let mut cluster = Cluster::start(Programs::Xebec(xebec, Release::OLDEST), dir, "neighbors", &[]).await?;
+    for (master, cap) in cluster.masters.iter_mut().zip(&caps) {
+        master.start_in_cgroup(cap.processes_file())?;
+    }
+
+    let is_restarting = &Cell::new(false);
+    let mut benchmark = Benchmark { xebec, dir, flags, cluster, is_restarting, excused_terms: 0 };
+    benchmark.restart_masters().await?;
+    benchmark.cluster.join(xebec, flags.nodes).await?;
+    benchmark.define_queues().await?;
+
+    let quiet = Api(benchmark.tenant("quiet", "quiet").await?.client()?);
+    let bystanders = Bystanders::new(quiet, benchmark.cluster.api.clone(), is_restarting).await?;
+    let phases = if flags.phases.is_empty() { Phase::value_variants() } else { &flags.phases };
+
+    let mut outcomes = Vec::new();
+    for &phase in phases {
+        let outcome = benchmark.run_phase(phase, &bystanders, &caps).await.with_context(|| format!("in `{phase}`"))?;
+        benchmark.cluster.progress(&outcome.row());
+        outcomes.push(outcome);
+    }
+    benchmark.cluster.stop().await?;
+    conclude(&outcomes)
+}
+
+impl Benchmark<'_> {
+    async fn define_queues(&self) -> Result<()> {
+        let api = &self.cluster.api;
+        api.create_with_retries("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", objects::queue_definition())
+            .await?;
+
+        let mut role = objects::named("rbac.authorization.k8s.io/v1", "ClusterRole", "queue-admin");
+        role["metadata"]["labels"] = json!({"rbac.authorization.k8s.io/aggregate-to-admin": "true"});
+        role["rules"] = json!([{"apiGroups": ["example.com"], "resources": ["queues"], "verbs": ["*"]}]);
+        api.create_with_retries(&format!("{RBAC}/clusterroles"), role.to_string()).await
+    }
+
+    /// Creates a namespace, and returns the connection of a user with the role `admin` there.
+    async fn tenant(&self, user: &str, namespace: &str) -> Result<Connection> {
+        let Cluster { api, credentials, servers, .. } = &self.cluster;
+        api.create_with_retries("/api/v1/namespaces", objects::named("v1", "Namespace", namespace).to_string()).await?;
+
+        let mut binding = objects::named("rbac.authorization.k8s.io/v1", "RoleBinding", "admin");
+        binding["subjects"] = json!([{"kind": "User", "name": user}]);
+        binding["roleRef"] = json!({"kind": "ClusterRole", "name": "admin"});
+        api.create_with_retries(&format!("{RBAC}/namespaces/{namespace}/rolebindings"), binding.to_string()).await?;
+
+        let kubeconfig = credentials.kubeconfig(&servers[0], user, "tenants")?;
+        for server in servers.chunks(1) {
+            let own = Api(connect(&kubeconfig, server).await?.client()?);
+            until("a tenant has its permissions", PERMISSIONS_MAX, async || {
+                own.get(&format!("/api/v1/namespaces/{namespace}/serviceaccounts/default")).await?;
+                own.get(&format!("/apis/example.com/v1/namespaces/{namespace}/queues")).await
+            })
+            .await?;
+        }
+        connect(&kubeconfig, servers).await
+    }
+
+    async fn run_phase(&mut self, phase: Phase, bystanders: &Bystanders<'_>, caps: &[MemoryCap]) -> Result<Outcome> {
+        self.cluster.progress(&format!("phase {phase}"));
+        let started = Instant::now();
+        let lost_before = self.losses()?;
+
+        let namespace = format!("careless-{phase}");
+        let tenant = Tenant::new(self.tenant("careless", &namespace).await?, namespace, self.flags)?;
+        let mut seen = bystanders::Seen::default();
+        let mut peaks = Peaks::default();
+        tokio::select! {
+            disturbed = self.disturb(phase, &tenant) => disturbed?,
+            never = bystanders.work(&mut seen) => match never {},
+            never = peaks.follow(caps) => match never {},
+        }
+
+        let lost = self.losses()?;
+        let [lost_nodes, lost_leaderships] = [0, 1].map(|kind| lost[kind].saturating_sub(lost_before[kind]));
+        Ok(Outcome { phase, seen, peaks, lost_nodes, lost_leaderships, took: started.elapsed() })
+    }
+
+    /// Of nodes, and of leaderships.
+    fn losses(&self) -> Result<[usize; 2]> {
+        Ok([self.cluster.lost_nodes(), self.cluster.lost_leaderships()?.saturating_sub(self.excused_terms)])
+    }
+
+    async fn disturb(&mut self, phase: Phase, tenant: &Tenant<'_>) -> Result<()> {
+        tenant.prepare(phase).await?;
+
+        let time = Duration::from_secs(self.flags.seconds);
+        let maintain = async {
+            sleep(time).await;
+            self.restart_masters().await?;
+            self.back_up_and_rehearse().await?;
+            sleep(time).await;
+            anyhow::Ok(())
+        };
+        tokio::select! {
+            maintained = maintain => maintained?,
+            loaded = tenant.load(phase) => match loaded? {},
+        }
+
+        self.cluster.progress("deleting the namespace");
+        self.cluster.api.delete(&format!("/api/v1/namespaces/{}", tenant.namespace)).await
+    }
+
+    async fn restart_masters(&mut self) -> Result<()> {
+        let terms_before = self.cluster.lost_leaderships()?;
+        self.is_restarting.set(true);
+        for master in 0..masters::MASTERS {
+            self.cluster.masters[master].stop().await?;
+            self.cluster.restart(master).await.with_context(|| format!("master {master} does not return"))?;
+            sleep(SETTLE).await;
+        }
+
+        self.is_restarting.set(false);
+        self.excused_terms += self.cluster.lost_leaderships()? - terms_before;
+        Ok(())
+    }
+
+    async fn back_up_and_rehearse(&self) -> Result<()> {
+        let Cluster { credentials, masters, kubeconfig, .. } = &self.cluster;
+        let snapshot = self.dir.join("snapshot.db");
+        let backup = [
+            format!("store snapshot save --endpoints={}", masters::url(masters[0].store_port)),
+            format!("--cacert={}", credentials.file("etcd/ca.crt")),
+            format!("--cert={}", credentials.file("apiserver-etcd-client.crt")),
+            format!("--key={} {}", credentials.file("apiserver-etcd-client.key"), snapshot.display()),
+        ];
+        self.run_xebec(backup.join(" ")).await.context("the backup has failed")?;
+        std::fs::remove_file(snapshot)?;
+
+        let rehearsal = format!("upgrade --kubernetes=1.36 --dry-run --kubeconfig={kubeconfig}");
+        self.run_xebec(rehearsal).await.context("the rehearsal has failed")
+    }
+
+    /// The benchmark's paths have no spaces.
+    async fn run_xebec(&self, arguments: String) -> Result<()> {
+        let program = self.xebec.display().to_string();
+        let run = move || xebec_machine::shell::run(&program, &arguments.split(' ').collect::<Vec<_>>());
+        tokio::task::spawn_blocking(run).await?.map(drop)
+    }
+}
+
+impl Outcome {
+    fn row(&self) -> String {
+        let Self { phase, seen, peaks, lost_nodes, lost_leaderships, took } = self;
+        format!(
+            "| `{phase}` | {} s | {} of {} | {} | {} ms | {lost_nodes}, {lost_leaderships} | {} | {peaks} |",
+            took.as_secs(),
+            seen.errors.len(),
+            seen.latencies.len(),
+            seen.cut_watches.len(),
+            load::p99(seen.latencies.clone()).as_millis(),
+            peaks.killed(),
+        )
+    }
+
+    fn has_passed(&self) -> bool {
+        let seen = &self.seen;
+        !seen.latencies.is_empty()
+            && seen.errors.len()
+                + seen.cut_watches.len()
+                + self.lost_nodes
+                + self.lost_leaderships
+                + self.peaks.killed()
+                == 0
+    }
+}
+
+fn conclude(outcomes: &[Outcome]) -> Result<()> {
+    println!(
+        "\n| phase | time | failed requests | cut watches | p99 | lost nodes, leaderships | killed processes | peak MiB |"
+    );
+    println!("{}|", "|---".repeat(8));
+    for outcome in outcomes {
+        println!("{}", outcome.row());
+    }
+
+    let failed: Vec<_> = outcomes.iter().filter(|outcome| !outcome.has_passed()).collect();
+    for Outcome { phase, seen, .. } in &failed {
+        for first in [seen.errors.first(), seen.cut_watches.first()].into_iter().flatten() {
+            println!("{phase}: {first}");
+        }
+    }
+    ensure!(failed.is_empty(), "the others were harmed in {} of {} phases", failed.len(), outcomes.len());
+    Ok(())
+}
