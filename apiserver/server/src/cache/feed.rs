@@ -36,7 +36,10 @@ pub(super) async fn feed(cache: Arc<Cache>, store: Arc<Store>) {
     let mut history = HISTORY_REVISIONS;
     loop {
         match fill(&cache, &store, history).await {
-            Ok(()) => *cache.decryption_error.lock() = None,
+            Ok(()) => {
+                *cache.decryption_error.lock() = None;
+                *cache.fill_failure.lock() = None;
+            }
             Err(StoreError::Encryption(error)) => {
                 tracing::error!(prefix = cache.source.prefix, error, "failed to fill the watch cache");
                 *cache.decryption_error.lock() = Some(error);
@@ -45,6 +48,7 @@ pub(super) async fn feed(cache: Arc<Cache>, store: Arc<Store>) {
             }
             Err(error) => {
                 tracing::warn!(prefix = cache.source.prefix, %error, "failed to fill the watch cache; retrying");
+                cache.record_fill_error(error.to_string());
                 tokio::time::sleep(RETRY_PAUSE).await;
                 continue;
             }

@@ -62,6 +62,8 @@ pub struct Cache {
     exact: AtomicBool,
     /// Why the last attempt to fill it could not decrypt an object.
     decryption_error: Mutex<Option<String>>,
+    /// Since when attempts to fill it have failed for another reason, and the last one's error.
+    fill_failure: Mutex<Option<(Instant, String)>>,
     is_projection: bool,
     /// Cancelled when no further event will come.
     ended: CancellationToken,
@@ -78,6 +80,7 @@ impl Cache {
             progress_wanted: Notify::new(),
             exact: AtomicBool::new(false),
             decryption_error: Mutex::default(),
+            fill_failure: Mutex::default(),
             is_projection: false,
             ended: CancellationToken::new(),
         }
@@ -185,6 +188,18 @@ impl Cache {
     /// Why it cannot be filled, if the cause is a stored object.
     pub fn decryption_error(&self) -> Option<String> {
         self.decryption_error.lock().clone()
+    }
+
+    /// Why it cannot be filled otherwise, if attempts have failed for so long.
+    pub(crate) fn fill_error(&self, lasting: Duration) -> Option<String> {
+        let failure = self.fill_failure.lock();
+        failure.as_ref().filter(|(since, _)| since.elapsed() >= lasting).map(|(_, error)| error.clone())
+    }
+
+    fn record_fill_error(&self, error: String) {
+        let mut failure = self.fill_failure.lock();
+        let since = failure.as_ref().map_or_else(Instant::now, |(since, _)| *since);
+        *failure = Some((since, error));
     }
 
     /// Sends a progress request; the response advances the cache's revision.

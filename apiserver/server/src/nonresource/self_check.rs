@@ -26,6 +26,8 @@ const SAMPLE_KEYS: i64 = 4;
 const READS_MAX: usize = 16;
 /// Time for a cache to reach the store's revision, as a consistent list gives it. A slow store gets more.
 const CACHE_WAIT_MIN: Duration = Duration::from_secs(3);
+/// Longer than a restart of the store's members.
+const FILL_FAILURES_MIN: Duration = Duration::from_secs(20);
 
 /// By prefix.
 type Resources = BTreeMap<String, Arc<ServedResource>>;
@@ -52,6 +54,7 @@ impl SelfCheck {
         let now = jiff::Timestamp::now();
         let document = json!({
             "staleCaches": stale_caches?,
+            "unfilledCaches": unfilled_caches(objects, &resources),
             "unreadable": unreadable?,
             "kubelets": kubelets?,
             "space": app.pipeline.space.ledger().report(),
@@ -114,6 +117,15 @@ fn failing_conversions(app: &App, resources: &Resources, now: jiff::Timestamp) -
         Some((served.descriptor.resource.to_string(), failures))
     };
     resources.values().filter_map(failing).collect()
+}
+
+/// By resource, why its cache keeps failing to fill. Its watches are refused meanwhile.
+fn unfilled_caches(objects: &Objects, resources: &Resources) -> BTreeMap<String, String> {
+    let unfilled = |(prefix, served): (&String, &Arc<ServedResource>)| {
+        let error = objects.caches.running(prefix)?.fill_error(FILL_FAILURES_MIN)?;
+        Some((served.descriptor.resource.to_string(), error))
+    };
+    resources.iter().filter_map(unfilled).collect()
 }
 
 /// The resources whose cache does not reach the store's revision. One that is still filling serves no client.

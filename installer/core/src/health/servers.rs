@@ -18,6 +18,8 @@ use crate::names::listed;
 pub struct SelfCheck {
     pub stale_caches: Vec<String>,
     /// By resource, the error.
+    pub unfilled_caches: BTreeMap<String, String>,
+    /// By resource, the error.
     pub unreadable: BTreeMap<String, String>,
     pub failing_webhooks: Vec<FailingWebhook>,
     /// By CRD.
@@ -96,6 +98,15 @@ pub fn findings(servers: &Servers, now: Timestamp) -> Vec<Finding> {
             let message = format!(
                 "{name} serves stale watches of {}, since its caches do not follow the store: run `systemctl restart xebec-master` there.",
                 listed(&server.self_check.stale_caches)
+            );
+            findings.push(Finding::failure(Check::WatchCaches, message).of(name));
+        }
+        if let Some(error) = server.self_check.unfilled_caches.values().next() {
+            let message = format!(
+                "{name} serves no watches of {}, since it cannot fill their caches ({}): check its link to the store and its load, \
+                 with `journalctl -u xebec-master` there.",
+                listed(server.self_check.unfilled_caches.keys()),
+                printable(error),
             );
             findings.push(Finding::failure(Check::WatchCaches, message).of(name));
         }
@@ -252,6 +263,11 @@ mod tests {
         let base = Server::default;
         for (server, check, start) in [
             (with_self_check(json!({"staleCaches": ["pods"]})), Check::WatchCaches, "m2 serves stale watches of pods"),
+            (
+                with_self_check(json!({"unfilledCaches": {"secrets": "timed out"}})),
+                Check::WatchCaches,
+                "m2 serves no watches of secrets, since it cannot fill their caches (timed out)",
+            ),
             (
                 Server { refused_node: Some("n1".into()), ..base() },
                 Check::NodeAccess,
