@@ -120,7 +120,8 @@ pub fn main() {
     };
 
     if let Err(error) = log::install(store.as_ref(), level, is_json).and_then(|()| run(arguments)) {
-        eprintln!("xebec: {}", xebec_client::error_text::with_causes(error.as_ref()));
+        let causes = xebec_client::error_text::with_causes(error.as_ref());
+        xebec_machine::text::print_error_line(&format!("xebec: {causes}"));
         if error.chain().any(xebec_store::is_stuck) {
             eprintln!("xebec: failed to re-execute: {}", xebec_store::reexec());
         }

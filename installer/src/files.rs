@@ -52,7 +52,7 @@ pub fn replace(path: &Path, content: impl AsRef<[u8]>) -> Result<()> {
     {
         let kept = unused_name(&path.with_added_extension("replaced"));
         write(&kept, old)?;
-        eprintln!("moved the old {} to {}", path.display(), kept.display());
+        errln!("moved the old {} to {}", path.display(), kept.display());
     }
     write(path, content)
 }

@@ -1,6 +1,10 @@
 //! The installer: the [`commands`] that set up and repair a [`machine`], and the [`maintenance`] of a running master.
 
 #![forbid(unsafe_code)]
+#![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
+
+#[macro_use]
+mod terminal;
 
 mod backup;
 pub mod commands;

@@ -68,7 +68,7 @@ pub async fn while_transient(limit: Duration, mut attempt: impl AsyncFnMut() -> 
         };
 
         if reason != said || said_at.elapsed() > REMINDER_INTERVAL {
-            eprintln!("waiting, for up to {} s more: {reason}", limit.saturating_sub(started.elapsed()).as_secs());
+            errln!("waiting, for up to {} s more: {reason}", limit.saturating_sub(started.elapsed()).as_secs());
             said = reason;
             said_at = Instant::now();
         }

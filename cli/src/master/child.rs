@@ -104,7 +104,8 @@ pub async fn run(flags: Flags, stop: CancellationToken) -> Result<()> {
     let Err(error) = run_components(&flags, stop).await else { return Ok(()) };
 
     let name = flags.child.name();
-    eprintln!("xebec: {name} failed: {}", xebec_client::error_text::with_causes(error.as_ref()));
+    let causes = xebec_client::error_text::with_causes(error.as_ref());
+    xebec_machine::text::print_error_line(&format!("xebec: {name} failed: {causes}"));
     process::exit(if failed_while_running(&error) { 1 } else { CANNOT_START })
 }
 

@@ -68,7 +68,7 @@ pub async fn take(machine: &Machine, directory: &Directory, kind: Kind) -> Resul
     // It is taken all the same: the other objects are worth having, and the key may be found.
     let missing = super::missing_keys::first(machine, &contents, &staging.0.join(SNAPSHOT_FILE)).await?;
     if let Some(missing) = &missing {
-        eprintln!("warning: this archive cannot be restored whole: {missing}");
+        errln!("warning: this archive cannot be restored whole: {missing}");
     }
 
     contents.write(&staging.0)?;
@@ -105,7 +105,7 @@ async fn save_snapshot(machine: &Machine, kind: Kind, path: &Path) -> Result<()>
 /// Before an upgrade, which a test copy may rehearse.
 pub async fn take_unless_test_copy(machine: &Machine) -> Result<()> {
     if machine.is_test_copy() {
-        eprintln!("warning: {}", machine.test_copy_notice());
+        errln!("warning: {}", machine.test_copy_notice());
         return Ok(());
     }
     take_now(machine).await
@@ -121,11 +121,11 @@ pub async fn take_now(machine: &Machine) -> Result<()> {
     }
 
     let path = take(machine, &directory, Kind::Manual).await?;
-    println!("{}", path.display());
+    outln!("{}", path.display());
 
     if let Some(s3) = &machine.config.backup.s3 {
         Bucket::open(s3)?.upload_from(&directory, &path, Kind::Manual.staging_dir(machine)).await?;
-        eprintln!("uploaded to {}", s3.url);
+        errln!("uploaded to {}", s3.url);
     }
     Ok(())
 }

@@ -137,7 +137,7 @@ async fn rotate(machine: &Machine, wanted: Kinds, flags: PlanFlags, check_args: 
     })
     .await?;
     if !flags.dry_run {
-        println!("rotated; copy {} again, and take a backup", machine.kubeconfig().display());
+        outln!("rotated; copy {} again, and take a backup", machine.kubeconfig().display());
     }
     Ok(())
 }
@@ -267,7 +267,7 @@ impl<'a> Rotating<'a> {
             bail!("Secret {} is still stored under the old key{}", secret.name, failures.concat());
         }
         if !left.is_empty() {
-            eprintln!("warning: {} Secrets stay unencrypted{}", left.len(), failures.concat());
+            errln!("warning: {} Secrets stay unencrypted{}", left.len(), failures.concat());
         }
         Ok(())
     }

@@ -82,7 +82,7 @@ enum Action {
 pub(super) async fn run(flags: ConfigFlags, check_args: CheckArgs) -> Result<()> {
     let dir = &flags.location.config_dir;
     match flags.action {
-        Action::Check => println!("{}", check(dir, check_args).await.map_err(|error| anyhow!(one_line(&error)))?),
+        Action::Check => outln!("{}", check(dir, check_args).await.map_err(|error| anyhow!(one_line(&error)))?),
         Action::Show { revision, output } => config_show::show(&Machine::load_master(dir)?, revision, output).await?,
         Action::Diff(output) => config_show::diff(&Machine::load_master(dir)?, output).await?,
         Action::Apply(flags) => config_apply::apply(&Machine::load_master(dir)?, flags, check_args).await?,
@@ -207,8 +207,6 @@ async fn adopt(machine: &Machine, force: bool) -> Result<()> {
 
     store.put(SETTINGS_KEY, serde_json::to_vec(&own)?).await?;
     files::write_json(&machine.dir.join(SETTINGS_FILE), &own)?;
-    println!(
-        "recorded; give every machine these settings, restart the masters, and run `xebec join` again on the nodes"
-    );
+    outln!("recorded; give every machine these settings, restart the masters, and run `xebec join` again on the nodes");
     Ok(())
 }

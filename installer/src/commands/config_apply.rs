@@ -71,9 +71,7 @@ pub(super) async fn apply(machine: &Machine, flags: RolloutFlags, check_args: Ch
     plan.require(harmful_settings::check(flags_of(&running), flags_of(&edited), cluster), flags.plan.force)?;
 
     if plan.steps.is_empty() && shared_config::merged(&running, &wanted)? != shared_config::merged(&edited, &wanted)? {
-        eprintln!(
-            "warning: config.yaml changes only settings of this machine's own; restart its services to apply them"
-        );
+        errln!("warning: config.yaml changes only settings of this machine's own; restart its services to apply them");
     }
     rollout.carry_out(plan, &wanted, flags).await
 }
@@ -153,9 +151,9 @@ impl<'a> Rollout<'a> {
             let revisions = Revisions::read(machine, &self.keys).await?;
             let number = config_show::find(&revisions, None)?.number;
             match &self.excused[..] {
-                [] => println!("all masters run revision {number}"),
+                [] => outln!("all masters run revision {number}"),
                 down => {
-                    println!("the masters run revision {number}, but for {}, which must return first", down.join(", "))
+                    outln!("the masters run revision {number}, but for {}, which must return first", down.join(", "))
                 }
             }
         }

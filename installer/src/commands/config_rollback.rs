@@ -54,13 +54,11 @@ impl Rollback {
         let refusal = retry(WRITES_REFUSED_MIN, async || check_writes(machine).await).await.err();
         let mut number = self.revision;
         if let Some(error) = refusal {
-            eprintln!(
-                "warning: the store takes no writes ({error:#}), so only this master can be rolled back from here"
-            );
+            errln!("warning: the store takes no writes ({error:#}), so only this master can be rolled back from here");
             let revisions = Revisions::read_serializable(machine, keys).await?;
             let wanted = find(&revisions, number)?;
             if self.rollout.plan.dry_run {
-                println!("1. restart this master into revision {}\ndry run: nothing was changed", wanted.number);
+                outln!("1. restart this master into revision {}\ndry run: nothing was changed", wanted.number);
                 return Ok(());
             }
 
@@ -88,7 +86,7 @@ fn find(revisions: &Revisions, number: Option<u64>) -> Result<&Revision> {
 }
 
 fn announce(wanted: &Revision) {
-    eprintln!("returning to revision {0}; after an interruption, run `xebec config rollback {0}`", wanted.number);
+    errln!("returning to revision {0}; after an interruption, run `xebec config rollback {0}`", wanted.number);
 }
 
 async fn drop_edit(machine: &Machine, keys: &Keys) -> Result<()> {
@@ -105,7 +103,7 @@ async fn drop_edit(machine: &Machine, keys: &Keys) -> Result<()> {
     checked.context("refused: the edit's encryption key is in use; `xebec config apply` keeps it")?;
 
     shared_config::write(machine, &current.config)?;
-    println!("this master's files have revision {}", current.number);
+    outln!("this master's files have revision {}", current.number);
     Ok(())
 }
 
@@ -134,7 +132,7 @@ async fn roll_this_master_back(
     config_trial::end(&machine.dir)?;
     config_trial::set_base(&machine.dir, &revisions.current.clone().map_or(Base::First, Base::Revision))?;
 
-    eprintln!("restarting this master");
+    errln!("restarting this master");
     Service::new(machine, Role::Master).restart()?;
     let written = retry(RECOVERY_MAX, async || check_writes(machine).await).await;
     written.with_context(|| next_step(machine, wanted))?;

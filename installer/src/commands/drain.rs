@@ -31,7 +31,7 @@ pub(super) async fn run(client: &Client, node: &str, force: bool, limit: Duratio
 
         ensure!(Instant::now() < deadline, "failed to drain it within {} s: {obstacle}", limit.as_secs());
         if obstacle != said {
-            eprintln!("draining {node}: {obstacle}");
+            errln!("draining {node}: {obstacle}");
             said = obstacle;
         }
         sleep(POLL).await;

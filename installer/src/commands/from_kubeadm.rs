@@ -118,7 +118,7 @@ fn require_newest(source: &Source, snapshot: &Snapshot) -> Result<(), Refusal> {
         }
         Ok(_) => Ok(()),
         Err(error) => {
-            eprintln!("warning: failed to compare the snapshot with {}: {error}", database.display());
+            errln!("warning: failed to compare the snapshot with {}: {error}", database.display());
             Ok(())
         }
     }
@@ -182,7 +182,7 @@ async fn prepare<'a>(
     snapshot.require_keys(&encryption::effective_config(&trial, &keys.shared.keyring)?)?;
     if flags.plan.dry_run {
         let yaml = trial.config.to_yaml()?;
-        println!("{}", yaml.replace(&*trial.dir.to_string_lossy(), &machine.dir.to_string_lossy()));
+        outln!("{}", yaml.replace(&*trial.dir.to_string_lossy(), &machine.dir.to_string_lossy()));
     }
 
     let seen = Observation {
@@ -196,7 +196,7 @@ async fn prepare<'a>(
         plan.require(require_newest(source, &snapshot), flags.plan.force)?;
     }
     plan.warnings.extend(warnings(source, &snapshot, &machine)?);
-    println!("The cluster will be at Kubernetes {}.", source.release());
+    outln!("The cluster will be at Kubernetes {}.", source.release());
 
     // In a dry run, the old control plane may hold the ports.
     match preflight::check(&machine.with_config(trial.config.clone()), true, flags.machine.with_node).await {
@@ -236,16 +236,16 @@ fn configure(source: &Source, kept: &[Flag], machine: &Machine) -> Result<Machin
 
 fn print_findings(flags: &[[String; 3]], pods: &[[String; 3]]) {
     if flags.is_empty() {
-        println!("Xebec supports every flag.");
+        outln!("Xebec supports every flag.");
     } else {
-        println!("Flags that Xebec does not support:\n{}", table(["COMPONENT", "FLAG", "REASON"], flags.to_vec()));
+        outln!("Flags that Xebec does not support:\n{}", table(["COMPONENT", "FLAG", "REASON"], flags.to_vec()));
     }
 
     if pods.is_empty() {
-        println!("No pod was found that Xebec's node agent would reject.\n");
+        outln!("No pod was found that Xebec's node agent would reject.\n");
     } else {
-        println!("Pods that need their kubelet, since Xebec's node agent would reject them:");
-        println!("{}", table(["POD", "NODE", "UNSUPPORTED"], pods.to_vec()));
+        outln!("Pods that need their kubelet, since Xebec's node agent would reject them:");
+        outln!("{}", table(["POD", "NODE", "UNSUPPORTED"], pods.to_vec()));
     }
 }
 

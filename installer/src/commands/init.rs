@@ -237,13 +237,13 @@ impl Init {
 }
 
 async fn print_join_commands(machine: &Machine, server: Option<&Endpoint>) -> Result<()> {
-    println!("export KUBECONFIG={}\n", machine.kubeconfig().display());
-    println!("# On each of two more masters; these tokens work once, within two hours:");
+    outln!("export KUBECONFIG={}\n", machine.kubeconfig().display());
+    outln!("# On each of two more masters; these tokens work once, within two hours:");
     for role in [JoinRole::Master, JoinRole::Master, JoinRole::Node] {
         if role == JoinRole::Node {
-            println!("# On any number of nodes, within a day:");
+            outln!("# On any number of nodes, within a day:");
         }
-        println!("{}", token::create_for(machine, role, role.default_ttl_hours(), server).await?.command(role));
+        outln!("{}", token::create_for(machine, role, role.default_ttl_hours(), server).await?.command(role));
     }
     Ok(())
 }

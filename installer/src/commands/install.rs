@@ -121,7 +121,7 @@ pub(super) async fn start_master(machine: &mut Machine) -> Result<()> {
     if let Some(address) = machine.virtual_ip() {
         let answered = within(VIRTUAL_IP_MAX, retry(VIRTUAL_IP_MAX, async || machine.get(address, "/livez").await));
         if answered.await.is_err() {
-            eprintln!("warning: the virtual IP {address} does not answer; see `xebec status`");
+            errln!("warning: the virtual IP {address} does not answer; see `xebec status`");
         }
     }
     Ok(())
@@ -135,7 +135,7 @@ pub(super) async fn start(machine: &Machine, role: Role, check_ready: impl Async
         service.stop()?;
     }
     service.start()?;
-    eprintln!("{what} started; log: {}", service.log());
+    errln!("{what} started; log: {}", service.log());
 
     // A service that has exited ends the wait at once.
     let waited = retry(READY_MAX, async || match service.check_running() {
@@ -144,9 +144,9 @@ pub(super) async fn start(machine: &Machine, role: Role, check_ready: impl Async
     });
     waited.await.flatten().with_context(|| format!("{what} did not become ready"))?;
 
-    eprintln!("{what} is ready");
+    errln!("{what} is ready");
     if !service.is_supervised() {
-        eprintln!(
+        errln!(
             "systemd is not running: have your supervisor run `xebec run {}` after a crash or reboot",
             role.component()
         );

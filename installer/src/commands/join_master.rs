@@ -178,7 +178,7 @@ impl Joining {
 
         let changes = settings(&self.machine.config).changes_to(&offered, str::to_owned);
         for change in changes.iter().filter(|change| change.from.is_some()) {
-            eprintln!("warning: {} in config.yaml gives way to the cluster's configuration", change.setting);
+            errln!("warning: {} in config.yaml gives way to the cluster's configuration", change.setting);
         }
         if !changes.is_empty() {
             self.machine = self.machine.with_config(shared_config::merged(&self.machine, &offered)?);
@@ -259,7 +259,7 @@ impl Joining {
             (Err(_), _) => return Err(transient(error)),
             _ => return Err(error),
         }
-        eprintln!("the member list has changed; starting again");
+        errln!("the member list has changed; starting again");
         Service::new(&self.machine, Role::Master).stop()?;
         self.machine.save_installation()?;
         install::start_master(&mut self.machine).await.map_err(transient)

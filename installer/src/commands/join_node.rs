@@ -67,7 +67,7 @@ pub(super) async fn run(
 
     let existing = match find_node(client, &machine.installation.name).await {
         Err(kube::Error::Api(status)) if status.code == 403 => {
-            eprintln!("warning: masters of release 0.2 do not tell whether this machine's name is taken");
+            errln!("warning: masters of release 0.2 do not tell whether this machine's name is taken");
             None
         }
         found => found.context("failed to ask whether this machine's name is taken").map_err(transient)?,
@@ -103,17 +103,15 @@ async fn warn_of_blocked_ports(machine: &Machine, master: IpAddr) {
         tokio::join!(ports::is_open(master, API_PORT), node_requests::is_reached_by(machine, master, port));
 
     if !reaches_api {
-        eprintln!("warning: this node cannot connect to {master} on TCP port {API_PORT}; open it on every master");
+        errln!("warning: this node cannot connect to {master} on TCP port {API_PORT}; open it on every master");
     }
     // A master of release 0.3 takes the connection, but not the request.
     if is_reached.is_err() && !ports::is_open(master, JOIN_PORT).await {
-        eprintln!(
+        errln!(
             "note: this node cannot connect to {master} on TCP port {JOIN_PORT}, which `xebec upgrade --nodes` needs"
         );
     } else if let Ok(false) = is_reached {
-        eprintln!(
-            "warning: {master} cannot connect to this node on TCP port {port}; open it for logs, exec and webhooks"
-        );
+        errln!("warning: {master} cannot connect to this node on TCP port {port}; open it for logs, exec and webhooks");
     }
 }
 
@@ -124,7 +122,7 @@ fn adopt_network(machine: &mut Machine, published: &str) {
     }
     for arg in OTHER_NETWORK {
         if published.split(' ').any(|each| each == arg) && machine.config.node_arg(args::split(arg).0).is_none() {
-            eprintln!("args.node gets `{arg}`, as on the master");
+            errln!("args.node gets `{arg}`, as on the master");
             machine.config.args.node.push(arg.to_owned());
         }
     }
@@ -210,7 +208,7 @@ async fn perform(machine: &mut Machine, step: Step, token: &JoinToken, virtual_i
         Step::MoveCredentialsAside => {
             let kept = files::unused_name(&pki_dir(machine).with_added_extension("replaced"));
             files::move_dir(&pki_dir(machine), &kept)?;
-            eprintln!("moved the node's old certificates to {}", kept.display());
+            errln!("moved the node's old certificates to {}", kept.display());
             Ok(())
         }
         Step::StartNode => start(machine, token, virtual_ip).await,

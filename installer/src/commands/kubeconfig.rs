@@ -55,18 +55,18 @@ pub(super) async fn run(flags: KubeconfigFlags) -> Result<()> {
     let document = create.issue(&machine)?;
     // Issuing needs no quorum.
     if let Err(error) = revoke::admit_new(&machine, &create.user, &document).await {
-        eprintln!("warning: if this user was revoked in the last five minutes, so is this certificate: {error:#}");
+        errln!("warning: if this user was revoked in the last five minutes, so is this certificate: {error:#}");
     }
 
     match &create.output {
         Some(path) => files::replace(&std::path::absolute(path)?, format!("{document:#}\n"))?,
-        None => println!("{document:#}"),
+        None => outln!("{document:#}"),
     }
 
     if create.group.iter().any(|group| group == "system:masters") {
-        eprintln!("warning: system:masters bypasses RBAC; only `xebec certs revoke` ends this access early");
+        errln!("warning: system:masters bypasses RBAC; only `xebec certs revoke` ends this access early");
     }
-    eprintln!("the certificate of {} expires at {:.0}", create.user, Timestamp::now() + create.ttl);
+    errln!("the certificate of {} expires at {:.0}", create.user, Timestamp::now() + create.ttl);
     Ok(())
 }
 

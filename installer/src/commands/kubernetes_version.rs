@@ -107,7 +107,7 @@ impl Cluster {
             match within(REQUEST_TIMEOUT, machine.get(member.address, "/readyz")).await {
                 Ok(_) => servers.push(machine.connection_to(member.address).await?.client()?),
                 Err(error) if force => {
-                    eprintln!("warning: {} is not ready, and is not checked: {error:#}", member.name)
+                    errln!("warning: {} is not ready, and is not checked: {error:#}", member.name)
                 }
                 Err(error) => return Err(error.context(format!("refused: {} is not ready", member.name))),
             }
@@ -129,18 +129,18 @@ pub(super) async fn change(
 
     let rehearsal = rehearse(server, &url).await?;
     if output.is_json() {
-        println!("{:#}", rehearsal.document(target, &deprecated_requests(cluster, target).await));
+        outln!("{:#}", rehearsal.document(target, &deprecated_requests(cluster, target).await));
         ensure!(rehearsal.blockers.is_empty(), "refused: see the blockers (--force overlooks those of nodes)");
         return require_new_masters(cluster, target).await;
     }
     if rehearsal.from == target.to_string() && rehearsal.blockers.is_empty() {
         // An earlier run may have been interrupted.
         wait_until_followed(cluster, target, limit).await?;
-        println!("the cluster is at Kubernetes {target}");
+        outln!("the cluster is at Kubernetes {target}");
         return Ok(());
     }
 
-    println!("Kubernetes {} to {target}", rehearsal.from);
+    outln!("Kubernetes {} to {target}", rehearsal.from);
     print_section("Changes", &rehearsal.changes);
     print_section(&format!("Findings in {} stored objects", rehearsal.checked), &rehearsal.objects);
     print_section("Requests to deprecated APIs in the last 35 days", &deprecated_requests(cluster, target).await);
@@ -150,7 +150,7 @@ pub(super) async fn change(
     require_new_masters(cluster, target).await?;
 
     if plan.dry_run {
-        println!("dry run: nothing was changed");
+        outln!("dry run: nothing was changed");
         return Ok(());
     }
 
@@ -170,7 +170,7 @@ pub(super) async fn change(
         None => step.await?,
     }
 
-    println!("the cluster is at Kubernetes {target}; {way_back}");
+    outln!("the cluster is at Kubernetes {target}; {way_back}");
     Ok(())
 }
 
@@ -235,7 +235,7 @@ async fn deprecated_requests(cluster: &Cluster, target: Release) -> Vec<String> 
         let state = match call::<State>(server, Method::GET, PATH).await {
             Ok(state) => state,
             Err(error) => {
-                eprintln!("warning: one master's requests to deprecated APIs are not shown: {error:#}");
+                errln!("warning: one master's requests to deprecated APIs are not shown: {error:#}");
                 continue;
             }
         };
@@ -252,9 +252,9 @@ async fn deprecated_requests(cluster: &Cluster, target: Release) -> Vec<String> 
 }
 
 fn print_section(title: &str, lines: &[String]) {
-    println!("\n{title}:{}", if lines.is_empty() { " none" } else { "" });
+    outln!("\n{title}:{}", if lines.is_empty() { " none" } else { "" });
     for line in lines {
-        println!("  {line}");
+        outln!("  {line}");
     }
 }
 

@@ -67,7 +67,7 @@ pub(super) async fn run(flags: Member) -> Result<()> {
             let plan = remove::plan(&survey::thorough(&machine).await, &name)?;
             carry_out(plan, dry_run, async |removal| {
                 remove(&machine, &removal).await?;
-                println!("{name} removed; if the machine still exists, run `xebec reset` on it, or join it again");
+                outln!("{name} removed; if the machine still exists, run `xebec reset` on it, or join it again");
                 Ok(())
             })
             .await
@@ -79,7 +79,7 @@ pub(super) async fn run(flags: Member) -> Result<()> {
 
             let leader = survey.leader().context("the store has no leader")?;
             StoreClient::at(&machine, leader.address)?.move_leader(target.id).await?;
-            println!("{name} leads the store");
+            outln!("{name} leads the store");
             Ok(())
         }
     }

@@ -56,7 +56,7 @@ impl NodeFlags {
             }
 
             if machine.installation.node.is_some() {
-                eprintln!("warning: {flag} counts when a Node registers; change one that exists with kubectl");
+                errln!("warning: {flag} counts when a Node registers; change one that exists with kubectl");
             }
             entries.retain(|arg| args::split(arg).0 != flag);
             entries.push(format!("{flag}={wanted}"));

@@ -6,6 +6,7 @@ use anyhow::Result;
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 use xebec_installer_core::plan::Plan;
+use xebec_machine::text::escape_controls;
 
 pub use crate::error_text::one_line;
 
@@ -42,8 +43,8 @@ impl OutputFlags {
 
     pub fn print(self, text: &str, document: &Value) {
         match self.output {
-            Format::Text => println!("{}", text.trim_end()),
-            Format::Json => println!("{document:#}"),
+            Format::Text => outln!("{}", text.trim_end()),
+            Format::Json => outln!("{document:#}"),
         }
     }
 
@@ -71,27 +72,28 @@ pub async fn carry_out<S: Display>(
     mut perform: impl AsyncFnMut(S) -> Result<()>,
 ) -> Result<()> {
     for warning in &plan.warnings {
-        eprintln!("warning: {warning}");
+        errln!("warning: {warning}");
     }
 
     let count = plan.steps.len();
     for (step, number) in plan.steps.into_iter().zip(1..) {
         if dry_run {
-            println!("{number}. {step}");
+            outln!("{number}. {step}");
         } else {
-            eprintln!("[{number}/{count}] {step}");
+            errln!("[{number}/{count}] {step}");
             Box::pin(perform(step)).await?;
         }
     }
 
     if dry_run {
-        println!("dry run: nothing was changed");
+        outln!("dry run: nothing was changed");
     }
     Ok(())
 }
 
 /// Rows in aligned columns.
 pub fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
+    let rows = rows.into_iter().map(|row| row.map(|cell| escape_controls(&cell).into_owned()));
     let rows: Vec<_> = [header.map(String::from)].into_iter().chain(rows).collect();
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0) + 3;
 

@@ -69,14 +69,14 @@ impl Prepare {
             node_token_hours: self.ttl_hours,
         };
 
-        println!("# Give each machine its one file from {}, and run there, in any order:", dir.display());
-        println!("xebec init --prepared {INIT_FILE}");
+        outln!("# Give each machine its one file from {}, and run there, in any order:", dir.display());
+        outln!("xebec init --prepared {INIT_FILE}");
         for (token, number) in prepared.master_tokens.iter().zip(2..) {
             files::write(&dir.join(format!("master-{number}.token")), format!("{token}\n"))?;
-            println!("xebec join --role master --wait 30m --token-file master-{number}.token");
+            outln!("xebec join --role master --wait 30m --token-file master-{number}.token");
         }
         files::write(&dir.join("node.token"), format!("{}\n", prepared.node_token))?;
-        println!("xebec join --wait 30m --token-file node.token");
+        outln!("xebec join --wait 30m --token-file node.token");
         files::write_json(&dir.join(INIT_FILE), &prepared)
     }
 }
@@ -125,7 +125,7 @@ impl Prepared {
     pub async fn register_tokens(&self, machine: &Machine) -> Result<()> {
         let store = StoreClient::local(machine)?;
         if store.get(PREPARED_TOKENS_KEY).await?.is_some() {
-            println!("the prepared tokens were made valid before; see `xebec token list`");
+            outln!("the prepared tokens were made valid before; see `xebec token list`");
             return Ok(());
         }
 
@@ -135,7 +135,7 @@ impl Prepared {
             token::register(machine, JoinRole::Master, &text.parse()?, JoinRole::Master.default_ttl_hours()).await?;
         }
         store.put(PREPARED_TOKENS_KEY, Vec::new()).await?;
-        println!("the prepared tokens are valid now\nexport KUBECONFIG={}", machine.kubeconfig().display());
+        outln!("the prepared tokens are valid now\nexport KUBECONFIG={}", machine.kubeconfig().display());
         Ok(())
     }
 }

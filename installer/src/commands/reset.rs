@@ -48,7 +48,7 @@ pub struct Reset {
 pub(super) async fn run(flags: Reset) -> Result<()> {
     let _lock = files::lock(&flags.location.config_dir)?;
     let Some(machine) = Machine::find(&flags.location.config_dir)? else {
-        println!("this machine is in no cluster");
+        outln!("this machine is in no cluster");
         return Ok(());
     };
     let installation = &machine.installation;
@@ -86,7 +86,7 @@ async fn perform(machine: &Machine, step: Step, options: Options) -> Result<()> 
     match step {
         Step::LeaveStore(removal) => match member::remove(machine, &removal).await {
             Err(error) if options.force => {
-                eprintln!("warning: {error:#}; run `xebec member remove {name}` on another master");
+                errln!("warning: {error:#}; run `xebec member remove {name}` on another master");
                 Ok(())
             }
             left => left.context("refused: failed to leave the store, so nothing was deleted (--force overrides this)"),
@@ -107,7 +107,7 @@ async fn perform(machine: &Machine, step: Step, options: Options) -> Result<()> 
         Step::DeleteNodeData => {
             remove_node_files(machine)?;
             remove_network()?;
-            println!("to remove the Node from the cluster: kubectl delete node {name}");
+            outln!("to remove the Node from the cluster: kubectl delete node {name}");
             Ok(())
         }
         Step::DeleteConfiguration => remove_configuration(machine),
@@ -148,7 +148,7 @@ fn move_volumes_aside(machine: &Machine) -> Result<()> {
     if files::has_entries(&volumes) {
         let kept = store_dir::create_aside(machine)?.join("volumes");
         files::move_dir(&volumes, &kept)?;
-        eprintln!("moved the local volumes to {}", kept.display());
+        errln!("moved the local volumes to {}", kept.display());
     }
     Ok(())
 }
@@ -162,7 +162,7 @@ fn unmount_below(dir: &Path) -> Result<Option<PathBuf>> {
     // One unmount can take others with it, so the list decides, not the exit status.
     for mount in mounts::under(&dir)? {
         if let Err(error) = shell::run("umount", &["--lazy", &mount]) {
-            eprintln!("warning: {error:#}");
+            errln!("warning: {error:#}");
         }
     }
     let left = mounts::under(&dir)?;
@@ -197,14 +197,14 @@ fn remove_configuration(machine: &Machine) -> Result<()> {
 
     for dir in [&machine.dir, &machine.config.data_dir] {
         if dir.exists() && fs::remove_dir(dir).is_err() {
-            println!("kept {}, which holds other files", dir.display());
+            outln!("kept {}, which holds other files", dir.display());
         }
     }
     // Not looked at, since it may be a mount that hangs.
     if machine.installation.master.is_some() {
-        println!("kept the backups in {}", machine.config.backup.directory.display());
+        outln!("kept the backups in {}", machine.config.backup.directory.display());
     }
-    println!("{} reset", machine.installation.name);
+    outln!("{} reset", machine.installation.name);
     Ok(())
 }
 

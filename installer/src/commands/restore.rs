@@ -178,7 +178,7 @@ pub(super) async fn run(flags: Restore, check_args: CheckArgs) -> Result<()> {
     let started = Timestamp::now();
     let result = carry_out(plan, flags.plan.dry_run, async |step| restoring.perform(step).await).await;
     if restoring.must_start_old_master {
-        eprintln!("the old store is unchanged; starting the master again");
+        errln!("the old store is unchanged; starting the master again");
         return result.and(Service::new(&restoring.installed, Role::Master).start());
     }
     result?;
@@ -195,18 +195,19 @@ async fn finish(machine: &Machine, started: Timestamp, may_be_test_copy: bool) -
     let mut stored = revisions.history.value().into_iter().flat_map(|history| history.revisions());
     if let Some(restored) = stored.find(|revision| revision.time < started) {
         for change in restored.config.changes_to(&shared_config::read(machine), |_| String::new()) {
-            eprintln!(
+            errln!(
                 "warning: the restored store has another {}; `xebec config rollback {}` takes that",
-                change.setting, restored.number
+                change.setting,
+                restored.number
             );
         }
     }
 
     // A test copy must add nothing to the live cluster's backups.
     if !may_be_test_copy && !machine.is_test_copy() && !machine.config.backup.interval.is_zero() {
-        eprintln!("taking a backup of the restored cluster");
+        errln!("taking a backup of the restored cluster");
         if let Err(error) = backup::take_now(machine).await {
-            eprintln!("warning: failed to take it; run `xebec backup`: {error:#}");
+            errln!("warning: failed to take it; run `xebec backup`: {error:#}");
         }
     }
     Ok(())
@@ -257,7 +258,7 @@ impl Restore {
         let machine = self.machine.readdressed(installed);
         let Some(backup) = &self.archive else {
             if installed.staged_restore_dir().exists() {
-                eprintln!("finishing an interrupted restore, with the flags that it was given");
+                errln!("finishing an interrupted restore, with the flags that it was given");
                 let (machine, contents) = read_staged(installed)?;
                 return Ok((Source::Staged, machine, contents));
             }
@@ -272,10 +273,7 @@ impl Restore {
         let read = self.read_backup(backup, &machine, staging).await;
         let mut contents = read.with_context(|| format!("failed to read {}", backup.display()))?;
         let manifest = &contents.manifest;
-        eprintln!(
-            "the backup was taken by {} at {:.0}, with Xebec {}",
-            manifest.master, manifest.taken, manifest.version
-        );
+        errln!("the backup was taken by {} at {:.0}, with Xebec {}", manifest.master, manifest.taken, manifest.version);
 
         let own = &machine.installation;
         let in_place = own.master.is_some();
@@ -462,7 +460,7 @@ impl Restoring {
         let mut plan = Plan::<Step>::of([]);
         plan.require(Err(refusal), self.force)?;
         for warning in plan.warnings {
-            eprintln!("warning: {warning}");
+            errln!("warning: {warning}");
         }
         Ok(())
     }
@@ -499,7 +497,7 @@ impl Restoring {
         former.dedup_by_key(|member| member.address);
         store.put_for(FORMER_MASTERS_KEY, serde_json::to_vec(&former)?, FORMER_MASTERS_LIFETIME).await?;
 
-        println!("restored with one master; add the others, new or old, with `xebec token create --role master`");
+        outln!("restored with one master; add the others, new or old, with `xebec token create --role master`");
         Ok(())
     }
 }

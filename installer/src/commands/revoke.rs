@@ -55,10 +55,10 @@ impl Revoke {
             Some(path) => self.revoke_key(machine, path).await?,
             None => self.revoke_user(machine, self.user.as_deref().context("name a file or a user")?).await?,
         };
-        println!("the API servers {} {subject} within seconds", if self.undo { "accept" } else { "reject" });
+        outln!("the API servers {} {subject} within seconds", if self.undo { "accept" } else { "reject" });
 
         if require_settled(&shared_config::masters(&StoreClient::local(machine)?).await?).is_err() {
-            eprintln!("warning: a master of release 0.3 or older ignores the list; see `xebec status`");
+            errln!("warning: a master of release 0.3 or older ignores the list; see `xebec status`");
         }
         Ok(())
     }
@@ -124,9 +124,7 @@ impl Revoke {
             && !user.starts_with("system:node:")
             && is_bound(machine, user).await.is_ok_and(|is_bound| !is_bound)
         {
-            eprintln!(
-                "warning: no RBAC binding names {user}; check the spelling against the certificate's common name"
-            );
+            errln!("warning: no RBAC binding names {user}; check the spelling against the certificate's common name");
         }
         Ok(format!("the certificates that {user} has so far"))
     }

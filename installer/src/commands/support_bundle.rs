@@ -78,7 +78,7 @@ pub(super) async fn run(flags: SupportBundle, check_args: CheckArgs) -> Result<(
     };
     copy().with_context(|| format!("failed to write {}", path.display()))?;
 
-    println!("{}", path.display());
+    outln!("{}", path.display());
     Ok(())
 }
 

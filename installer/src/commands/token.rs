@@ -149,7 +149,7 @@ impl Token {
         match self.action {
             Action::Create { role: Some(role), ttl_hours, server } => {
                 let ttl_hours = ttl_hours.unwrap_or(role.default_ttl_hours());
-                println!("{}", create_for(&master()?, role, ttl_hours, server.as_ref()).await?.command(role));
+                outln!("{}", create_for(&master()?, role, ttl_hours, server.as_ref()).await?.command(role));
             }
             Action::Create { role: None, ttl_hours, .. } => {
                 let client = match &self.kubeconfig {
@@ -161,7 +161,7 @@ impl Token {
                 let secret = random(SECRET_LENGTH);
                 let expires = expiry(ttl_hours.unwrap_or(JoinRole::Node.default_ttl_hours()))?;
                 ensure!(create_bootstrap(&client, &id, &secret, expires).await?, ID_TAKEN);
-                println!("{id}.{secret}");
+                outln!("{id}.{secret}");
             }
             Action::Prepare(flags) => flags.run()?,
             Action::List(output) => list(&master()?, output).await?,
@@ -344,7 +344,7 @@ async fn delete(machine: &Machine, id: &str) -> Result<()> {
             secrets(machine.client().await?).delete(&format!("bootstrap-token-{id}"), &DeleteParams::default()).await;
         deleted.with_context(|| format!("failed to delete token {id}"))?;
     }
-    println!("token {id} deleted");
+    outln!("token {id} deleted");
     Ok(())
 }
 

@@ -134,7 +134,7 @@ pub(super) async fn run(flags: Upgrade, check_args: CheckArgs) -> Result<()> {
             report.version
         );
     }
-    println!(
+    outln!(
         "the masters run their installed package; now run `xebec upgrade --nodes`, or install it on each node and restart xebec-node"
     );
     Ok(())
@@ -196,7 +196,7 @@ pub(super) async fn restart(machine: &Machine, member: &Member, terms: &Restart<
         && let Some(successor) = survey.voters().find(|other| *other != member && survey.is_healthy(other))
         && let Err(error) = StoreClient::at(machine, member.address)?.move_leader(successor.id).await
     {
-        eprintln!("warning: failed to move the leadership first: {error:#}");
+        errln!("warning: failed to move the leadership first: {error:#}");
     }
 
     // It names the run, so it restarts the master once, and it expires if this command is interrupted.

@@ -98,7 +98,7 @@ pub(super) async fn run(
     })
     .await?;
     if !plan_flags.dry_run {
-        println!("upgraded {count} of {} nodes to {release}", seen.len());
+        outln!("upgraded {count} of {} nodes to {release}", seen.len());
     }
     Ok(())
 }

@@ -52,7 +52,7 @@ impl<'a> Guard<'a> {
         step.await?;
 
         let say =
-            |finding: &Finding| eprintln!("waiting, for up to {} s, for this to pass: {finding}", WORSE_MAX.as_secs());
+            |finding: &Finding| errln!("waiting, for up to {} s, for this to pass: {finding}", WORSE_MAX.as_secs());
         let after = require_no_worse(self.machine, Comparison { before: &before, excused: &[] }, say).await;
         self.before = Some(after.map_err(|worse| anyhow!("stopped: {worse}.\nnote: {}", self.way_back))?);
         Ok(())

@@ -87,7 +87,7 @@ impl Config {
             for arg in std::mem::take(list) {
                 match change.apply(&arg) {
                     Some(arg) => list.push(arg),
-                    None => eprintln!(
+                    None => errln!(
                         "warning: left out `{arg}`, which is another machine's; set this one's own in config.yaml"
                     ),
                 }

@@ -34,7 +34,7 @@ pub async fn configure(machine: &Machine, dry_run: bool) -> Result<()> {
         return Ok(());
     }
     if dry_run {
-        println!("0. write {}, and restart containerd, unless it has pods", path.display());
+        outln!("0. write {}, and restart containerd, unless it has pods", path.display());
         return Ok(());
     }
 
@@ -53,7 +53,7 @@ pub async fn configure(machine: &Machine, dry_run: bool) -> Result<()> {
     files::replace(&path, wanted)?;
     shell::run("systemctl", &["enable", UNIT])?;
     shell::run("systemctl", &["restart", UNIT])?;
-    eprintln!("wrote {}, and restarted containerd", path.display());
+    errln!("wrote {}, and restarted containerd", path.display());
 
     let started = retry(START_MAX, async || Ok(runtime.version(VersionRequest::default()).await?)).await;
     started.context("containerd does not serve CRI; see `journalctl -u containerd`").map(drop)

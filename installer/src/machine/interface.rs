@@ -73,7 +73,7 @@ pub async fn find_holder(virtual_ip: Option<IpAddr>) -> Result<Option<Holder>> {
     let Some(address) = virtual_ip else { return Ok(None) };
     let interface = Interface::of(address)?;
     if let Err(error) = interface.check_carrier() {
-        eprintln!("warning: {error}; the master probes the virtual IP when it has one");
+        errln!("warning: {error}; the master probes the virtual IP when it has one");
         return Ok(None);
     }
     let neighbors = interface.listen()?;

@@ -33,9 +33,9 @@ pub async fn report(machine: &Machine, master: Option<IpAddr>) {
 
 fn print(measured: Result<Duration>, what: &str, warning: impl FnOnce(Duration) -> Option<String>) {
     match measured.map(|time| (time, warning(time))) {
-        Ok((_, Some(warning))) => eprintln!("warning: {warning}"),
-        Ok((time, None)) => eprintln!("{what} takes {:.1} ms", time.as_secs_f64() * 1e3),
-        Err(error) => eprintln!("warning: failed to measure {what}: {error:#}"),
+        Ok((_, Some(warning))) => errln!("warning: {warning}"),
+        Ok((time, None)) => errln!("{what} takes {:.1} ms", time.as_secs_f64() * 1e3),
+        Err(error) => errln!("warning: failed to measure {what}: {error:#}"),
     }
 }
 

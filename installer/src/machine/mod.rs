@@ -161,7 +161,7 @@ impl Machine {
         let file = match (written, last_good) {
             (Ok(Some(file)), Some(last_good)) if has_data(&file) || !has_data(&last_good) => file,
             (_, Some(last_good)) => {
-                eprintln!("warning: using {LAST_GOOD_FILE}; `xebec config check` says what is wrong with config.yaml");
+                errln!("warning: using {LAST_GOOD_FILE}; `xebec config check` says what is wrong with config.yaml");
                 last_good
             }
             (file, None) => file?.unwrap_or_default(),

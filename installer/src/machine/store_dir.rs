@@ -84,7 +84,7 @@ pub fn move_aside(machine: &Machine) -> Result<()> {
     }
     match Contents::of(machine) {
         Ok(contents) => contents.write(&dir)?,
-        Err(error) => eprintln!("warning: the old store is kept without its keys: {error:#}"),
+        Err(error) => errln!("warning: the old store is kept without its keys: {error:#}"),
     }
 
     // Until the log follows, the member's link still leads to it.
@@ -96,7 +96,7 @@ pub fn move_aside(machine: &Machine) -> Result<()> {
         files::move_dir(&log, &store.join(LOG_DIR))?;
     }
 
-    eprintln!("moved the old store and its keys to {0}; `xebec restore {0}` brings them back", dir.display());
+    errln!("moved the old store and its keys to {0}; `xebec restore {0}` brings them back", dir.display());
     Ok(())
 }
 
@@ -110,7 +110,7 @@ pub fn move_in(machine: &Machine, new_store: &Path) -> Result<()> {
         if files::has_entries(&log) {
             let kept = files::unused_name(&log.with_added_extension("replaced"));
             files::move_dir(&log, &kept)?;
-            eprintln!("moved an old Raft log to {}", kept.display());
+            errln!("moved an old Raft log to {}", kept.display());
         }
         files::move_dir(&new_store.join(LOG_DIR), &log)?;
     }

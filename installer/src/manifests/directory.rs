@@ -67,7 +67,7 @@ pub fn move_aside(machine: &Machine) -> anyhow::Result<()> {
     let dir = machine.manifests_dir();
     let kept = files::unused_name(&dir.with_added_extension("replaced"));
     files::move_dir(&dir, &kept)?;
-    eprintln!("moved the manifests to {}", kept.display());
+    errln!("moved the manifests to {}", kept.display());
     Ok(())
 }
 

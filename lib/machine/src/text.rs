@@ -20,3 +20,29 @@ pub fn escape_controls(text: &str) -> Cow<'_, str> {
     }
     Cow::Owned(escaped)
 }
+
+/// As [`escape_controls`], for a text of several lines, which may be indented with tabs.
+fn escape_lines(text: &str) -> String {
+    let escape_line = |line: &str| line.split('\t').map(escape_controls).collect::<Vec<_>>().join("\t");
+    text.split('\n').map(escape_line).collect::<Vec<_>>().join("\n")
+}
+
+/// Prints a text that cannot drive the terminal.
+pub fn print_line(text: &str) {
+    println!("{}", escape_lines(text));
+}
+
+/// The same on standard error.
+pub fn print_error_line(text: &str) {
+    eprintln!("{}", escape_lines(text));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn printed_text_keeps_its_lines_and_loses_its_escape_sequences() {
+        assert_eq!(escape_lines("a\n\tb\u{1b}[2J\r\u{9b}\n"), "a\n\tb\\u001b[2J\\r\\u009b\n");
+    }
+}

@@ -91,7 +91,7 @@ impl CniDirs {
 
             files::create_dir(&self.runtime_bin[0], 0o755).with_context(failure)?;
             symlink(&target, &path).with_context(failure)?;
-            eprintln!("linked {} to {}, for the container runtime", path.display(), target.display());
+            errln!("linked {} to {}, for the container runtime", path.display(), target.display());
         }
         Ok(())
     }
@@ -110,7 +110,7 @@ impl CniDirs {
             let name = entry.file_name().to_string_lossy().into_owned();
             if name.as_str() < CONF_FILE && [".conf", ".conflist", ".json"].iter().any(|suffix| name.ends_with(suffix))
             {
-                eprintln!(
+                errln!(
                     "warning: the runtime will use {} and not {CONF_FILE}; remove it, or add pod-network=none under args.node",
                     entry.path().display()
                 );

@@ -41,10 +41,10 @@ pub(super) fn check(machine: &Machine) -> Result<()> {
             bail!("the firewall drops pods' DNS queries to this machine; run:{commands}")
         }
         Ok(_) if is_managed => {
-            eprintln!("a firewall is active, and other machines must pass it too; unless done, run:{commands}")
+            errln!("a firewall is active, and other machines must pass it too; unless done, run:{commands}")
         }
         Ok(_) => {}
-        Err(error) => eprintln!("warning: failed to probe the firewall: {error:#}; pods may need:{commands}"),
+        Err(error) => errln!("warning: failed to probe the firewall: {error:#}; pods may need:{commands}"),
     }
     Ok(())
 }

@@ -14,7 +14,7 @@ use super::Machine;
 pub(crate) async fn check(machine: &Machine) -> Vec<Result<()>> {
     if has_other_plugin(machine) {
         if machine.config.node_arg("disable-dns").is_none() {
-            eprintln!(
+            errln!(
                 "warning: Cilium drops queries to the nodes' own DNS; with it, add disable-dns under args.node, and install CoreDNS"
             );
         }
