@@ -40,6 +40,7 @@ mod service_account;
 mod shared_caches;
 mod single_flight;
 mod socket;
+pub mod tunnel;
 mod typed_protobuf;
 mod unfenced;
 

@@ -2,7 +2,7 @@
 
 use super::Tls;
 use bytes::Bytes;
-use http::header::{HOST, PROXY_AUTHORIZATION};
+use http::header::HOST;
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::body::Incoming;
@@ -135,11 +135,11 @@ impl Connection {
     }
 
     /// Asks the node agent or the proxy at the other end for a tunnel.
-    pub(super) async fn tunnel(self, target: &Endpoint, authorization: Option<String>) -> Result<Tunnel, EgressError> {
+    pub(super) async fn tunnel(self, target: &Endpoint, header: Option<(&str, &str)>) -> Result<Tunnel, EgressError> {
         let authority = target.to_string();
         let mut request = Request::connect(&authority).header(HOST, &authority);
-        if let Some(authorization) = authorization {
-            request = request.header(PROXY_AUTHORIZATION, authorization);
+        if let Some((name, value)) = header {
+            request = request.header(name, value);
         }
         let request = request.body(Empty::<Bytes>::new()).map_err(|error| EgressError::of(&error))?;
 

@@ -30,6 +30,7 @@ use rustls::ClientConfig;
 use std::sync::Arc;
 use xebec_api::{GroupResource, Status, meta};
 use xebec_apiserver_core::egress::{Endpoint, ServiceEndpoint, kubelet_endpoint, service_endpoints};
+use xebec_client::tunnel::POD_UID_HEADER;
 use xebec_pki::Identity;
 
 /// Endpoints of a Service that one connection attempt tries.
@@ -112,7 +113,18 @@ impl Egress {
 
     /// Connects to an address, through its node's agent if it has a node.
     pub async fn connect(&self, endpoint: &Endpoint, tls: Option<&Tls>) -> Result<Connection, EgressError> {
-        let connection = match self.through_own_node(endpoint).await {
+        self.connect_to_pod(endpoint, None, tls).await
+    }
+
+    /// As [`Self::connect`]. The node refuses if the pod with this UID does not have the address: no NetworkPolicy stops the node
+    /// itself, and a pod's status may name an address that has passed to another tenant's.
+    pub(crate) async fn connect_to_pod(
+        &self,
+        endpoint: &Endpoint,
+        uid: Option<&str>,
+        tls: Option<&Tls>,
+    ) -> Result<Connection, EgressError> {
+        let connection = match self.through_own_node(endpoint, uid).await {
             Some(result) => result?,
             None => self.without_own_node(endpoint).await?,
         };
@@ -173,7 +185,7 @@ impl Egress {
     }
 
     async fn attempt(&self, endpoint: Endpoint, tls: &Tls) -> Result<Connection, FailedAttempt> {
-        let connection = self.through_own_node(&endpoint).await.ok_or(FailedAttempt::NoAgent(endpoint))?;
+        let connection = self.through_own_node(&endpoint, None).await.ok_or(FailedAttempt::NoAgent(endpoint))?;
         async { connection?.secure(tls).await }.await.map_err(FailedAttempt::Other)
     }
 
@@ -187,9 +199,13 @@ impl Egress {
     }
 
     /// `None` if the endpoint's node has no agent that responds.
-    async fn through_own_node(&self, endpoint: &Endpoint) -> Option<Result<Connection, EgressError>> {
+    async fn through_own_node(
+        &self,
+        endpoint: &Endpoint,
+        uid: Option<&str>,
+    ) -> Option<Result<Connection, EgressError>> {
         let Some(node) = &endpoint.node else { return Some(dial(endpoint).await) };
-        Some(match self.tunnel(node, endpoint).await? {
+        Some(match self.tunnel(node, endpoint, uid).await? {
             Tunnel::Open(connection) => Ok(connection),
             Tunnel::Refused(why) => Err(EgressError::Failed(why)),
             // A stock kubelet has no tunnel. A route may exist.
@@ -203,7 +219,7 @@ impl Egress {
         nodes.shuffle(&mut rand::rng());
 
         for node in nodes.iter().take(RELAY_ATTEMPTS_MAX) {
-            match self.tunnel(meta::name(node), endpoint).await {
+            match self.tunnel(meta::name(node), endpoint, None).await {
                 Some(Tunnel::Open(connection)) => return Ok(connection),
                 // Other nodes would fare no better.
                 Some(Tunnel::Refused(_)) => break,
@@ -214,8 +230,9 @@ impl Egress {
     }
 
     /// `None` if the node's agent does not respond.
-    async fn tunnel(&self, node: &str, endpoint: &Endpoint) -> Option<Tunnel> {
-        let opened = async { self.kubelet(node).await?.0.tunnel(endpoint, None).await };
+    async fn tunnel(&self, node: &str, endpoint: &Endpoint, uid: Option<&str>) -> Option<Tunnel> {
+        let header = uid.map(|uid| (POD_UID_HEADER, uid));
+        let opened = async { self.kubelet(node).await?.0.tunnel(endpoint, header).await };
         opened
             .await
             .inspect_err(|error| tracing::debug!(node, %error, "failed to open a tunnel through the node agent"))

@@ -47,7 +47,8 @@ impl Proxy {
         };
 
         let user = authority.as_str().rsplit_once('@').map(|(user, _)| percent_decode_str(user).collect::<Vec<_>>());
-        match connection.tunnel(server, user.map(|user| format!("Basic {}", STANDARD.encode(user)))).await? {
+        let credentials = user.map(|user| format!("Basic {}", STANDARD.encode(user)));
+        match connection.tunnel(server, credentials.as_deref().map(|value| ("proxy-authorization", value))).await? {
             Tunnel::Open(connection) => Ok(connection),
             Tunnel::Refused(_) | Tunnel::Unavailable => {
                 Err(EgressError::Failed(format!("the proxy {} rejected CONNECT {server}", authority.host())))

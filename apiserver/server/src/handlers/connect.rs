@@ -114,16 +114,24 @@ async fn proxy_target(app: &App, request: &ResourceRequest, query: &str) -> Resu
     }
 
     let path = backend_path(request, query);
-    let endpoint = match request.info.resource.as_str() {
+    let (endpoint, pod) = match request.info.resource.as_str() {
         "nodes" => return kubelet_target(app, request, name, path).await,
-        "pods" => pod_endpoint(&object(request, "pods", name).await?, port)?,
+        "pods" => {
+            let pod = object(request, "pods", name).await?;
+            (pod_endpoint(&pod, port)?, pod)
+        }
         _ => service_endpoint(app, request, &object(request, "services", name).await?, port).await?,
     };
 
     let permit = app.node_streams.open(&request.ctx.user.name, endpoint.node.as_deref().unwrap_or_default())?;
     let tls = (scheme == "https").then(|| Tls::anonymous(&endpoint.host));
-    let connection = app.egress.connect(&endpoint, tls.as_ref()).await?;
+    let connection = app.egress.connect_to_pod(&endpoint, Some(uid_on_node(&pod)), tls.as_ref()).await?;
     Ok(Target { connection, authority: endpoint.to_string(), path, headers: HeaderMap::new(), permit: Some(permit) })
+}
+
+/// A static pod has another UID than its mirror pod.
+fn uid_on_node(pod: &Value) -> &str {
+    meta::annotation(pod, "kubernetes.io/config.mirror").unwrap_or_else(|| meta::str_at(pod, &["metadata", "uid"]))
 }
 
 async fn kubelet_target(app: &App, request: &ResourceRequest, node: &str, path: String) -> Result<Target, Status> {
@@ -132,19 +140,19 @@ async fn kubelet_target(app: &App, request: &ResourceRequest, node: &str, path: 
     Ok(Target { connection, authority: endpoint.to_string(), path, headers: HeaderMap::new(), permit: Some(permit) })
 }
 
-/// A ready endpoint that is a pod of the Service's own namespace.
+/// A ready endpoint that is a pod of the Service's own namespace, and that pod.
 async fn service_endpoint(
     app: &App,
     request: &ResourceRequest,
     service: &Value,
     port: &str,
-) -> Result<Endpoint, Status> {
+) -> Result<(Endpoint, Value), Status> {
     for candidate in app.egress.endpoints(service, port).await? {
         let Some(name) = &candidate.pod else { continue };
         let Some(pod) = request.objects.cached("", "pods", &request.info.namespace, name).await? else { continue };
         if pod_has_address(&pod, &candidate.endpoint.host) {
             let node = Some(meta::str_at(&pod, &["spec", "nodeName"]).to_owned());
-            return Ok(Endpoint { node, ..candidate.endpoint });
+            return Ok((Endpoint { node, ..candidate.endpoint }, pod));
         }
     }
 

@@ -13,12 +13,14 @@ async fn a_pod_is_reached_through_its_node_and_sees_no_credentials() {
     let api = admin(&world).await;
     let kubelet = Mock::start(&world, "system:node:n1", |_| json_response(&json!("hello"))).await;
     node_with_service(&api, kubelet.port).await;
+    let pod = api.get(&format!("{HERE}/pods/p")).await.1;
     for backend in ["pods/https:p:8443", "services/https:hook:443"] {
         let response = api.with("authorization", "Bearer secret").get(&format!("{HERE}/{backend}/proxy/a/b?c=d")).await;
         assert_eq!(response, (StatusCode::OK, json!("hello")), "{backend}");
         let [tunnel, proxied] = &kubelet.take()[..] else { panic!("two requests for {backend}") };
         assert_eq!((&tunnel.method, tunnel.uri.to_string().as_str()), (&Method::CONNECT, "10.244.0.5:8443"));
         assert_eq!(tunnel.client.as_deref(), Some(KUBELET_CLIENT));
+        assert_eq!(tunnel.headers["x-xebec-pod-uid"], pod["metadata"]["uid"].as_str().unwrap());
         assert_eq!((proxied.uri.to_string().as_str(), &proxied.client), ("/a/b?c=d", &None));
         assert!(!proxied.headers.contains_key("authorization"));
     }

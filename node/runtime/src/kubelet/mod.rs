@@ -279,6 +279,11 @@ impl Kubelet {
         self.addresses.lock().values().any(|addresses| addresses.contains(&address))
     }
 
+    /// Whether the pod with this UID has `address` now.
+    pub(crate) fn is_pod_at(&self, uid: &str, address: IpAddr) -> bool {
+        self.addresses.lock().get(uid).is_some_and(|addresses| addresses.contains(&address))
+    }
+
     /// The address to dial for a pod's.
     pub(crate) fn route(&self, target: SocketAddr) -> std::io::Result<SocketAddr> {
         self.host.route(target)

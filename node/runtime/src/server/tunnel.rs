@@ -16,7 +16,7 @@ use tokio::{
     net::TcpStream,
 };
 use tokio_util::sync::CancellationToken;
-use xebec_client::connection_shares::ConnectionShares;
+use xebec_client::{connection_shares::ConnectionShares, tunnel::POD_UID_HEADER};
 
 use super::{Body, Context, full, plain};
 use crate::routes;
@@ -37,6 +37,14 @@ pub(super) async fn serve(context: &Context, request: Request<Incoming>) -> Resp
     let Some(target) = target else {
         return plain(StatusCode::FORBIDDEN, format!("{authority:?} is not the IP and port of a pod"));
     };
+
+    // Not a 403, after which the API server would dial the address itself.
+    if let Some(uid) = request.headers().get(POD_UID_HEADER)
+        && !uid.to_str().is_ok_and(|uid| kubelet.is_pod_at(uid, target.ip()))
+    {
+        return plain(StatusCode::BAD_GATEWAY, "the pod does not have this IP now");
+    }
+
     match kubelet.route(target) {
         Ok(address) => open(address, &context.tunnels, request, kubelet.stop.clone()).await,
         Err(error) => plain(StatusCode::BAD_GATEWAY, format!("dial tcp {target}: {error}")),
