@@ -41,7 +41,7 @@ pub use master::{ClusterAuthorities, MasterNames};
 pub use origin::Origin;
 pub use policy::{TlsPolicy, TlsVersion};
 pub use renewal::MasterCertificates;
-pub use revoked_clients::{REVOKED_CLIENTS_KEY, RevokedClients, RevokedKey, RevokedUser};
+pub use revoked_clients::{REVOKED_CLIENTS_KEY, REVOKED_CLIENTS_PATH, RevokedClients, RevokedKey, RevokedUser};
 pub use rotating_pool::RotatingPool;
 pub use seal::{CipherError, random_key, seal, unseal};
 pub use tls::present_certificate_files;

@@ -1,4 +1,4 @@
-//! The client certificates that a cluster's API servers reject although its CA has signed them (ADR 143).
+//! The client certificates that a cluster's API servers and nodes reject although its CA has signed them (ADR 143).
 //!
 //! One certificate is named by its public key, not by its fingerprint: its holder can change an ECDSA signature, and so the
 //! fingerprint, without making it invalid.
@@ -11,6 +11,8 @@ use crate::CertificateSummary;
 
 /// The list's key in the store, below the API servers' prefix. The value is JSON.
 pub const REVOKED_CLIENTS_KEY: &str = "revokedclients";
+/// Where the API server serves the list to nodes.
+pub const REVOKED_CLIENTS_PATH: &str = "/xebec.io/v1/revokedclients";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -45,6 +45,12 @@ impl Revocations {
         Ok(())
     }
 
+    /// As of the last [`Self::refresh`].
+    pub fn list(&self) -> RevokedClients {
+        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        known.as_ref().map(|known| known.list.clone()).unwrap_or_default()
+    }
+
     /// Other paths than those of objects, such as the metrics, must be served without a store too.
     pub(super) fn must_be_read_for(&self, path: &str) -> bool {
         self.known.read().unwrap_or_else(PoisonError::into_inner).is_none()

@@ -108,6 +108,11 @@ pub async fn serve(
             app.cluster_version.refresh().await?;
             Ok(json_reply(StatusCode::OK, &published_features(features())))
         }
+        xebec_pki::REVOKED_CLIENTS_PATH => {
+            // From the store: a server that is cut off must not replace a node's list by an older one.
+            app.authenticator.revocations.refresh(objects).await?;
+            Ok(json_reply(StatusCode::OK, &json!(app.authenticator.revocations.list())))
+        }
         control_plane::PATH => pages.control_plane.serve(&objects.store.timeouts).await,
         self_check::PATH => Box::pin(pages.self_check.serve(app)).await,
         zpages::FLAGZ if zpages::paths(features()).contains(&zpages::FLAGZ) => {

@@ -214,4 +214,5 @@ async fn a_revoked_certificate_is_rejected_by_a_running_server_and_at_once_by_a_
     assert!(ended.expect("her watch ends").is_err());
     assert_eq!(whoami(&world.client(&running, Some("alice"))).await, Err(401));
     assert!(whoami(&world.client(&running, Some("admin"))).await.is_ok());
+    assert_eq!(admin.get(xebec_pki::REVOKED_CLIENTS_PATH).await.1["users"], revoked["users"]);
 }

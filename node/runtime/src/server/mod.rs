@@ -12,6 +12,7 @@ mod log_socket;
 mod logs;
 mod metrics;
 mod node_logs;
+mod revocations;
 mod spdy;
 mod stats;
 mod stream;
@@ -34,9 +35,10 @@ use xebec_client::{
     delegation::Reviewer,
     error_text::{server_message, with_causes},
 };
-use xebec_pki::{ServerTls, server_config};
+use xebec_pki::{CertificateSummary, Identity, ServerTls, server_config};
 
 pub(crate) use self::node_logs::LogAccess;
+use self::revocations::{Revocable, Revocations};
 use crate::{bootstrap::Identities, kubelet::Kubelet, watchdog};
 
 /// Most connections served at a time.
@@ -75,6 +77,7 @@ pub(crate) struct Options {
 pub(crate) struct Context {
     pub(crate) kubelet: Arc<Kubelet>,
     reviewer: Reviewer,
+    revocations: Arc<Revocations>,
     tunnels: ConnectionShares,
     cluster_cidrs: Vec<ipnet::IpNet>,
     stats: stats::Sampler,
@@ -118,7 +121,8 @@ pub(crate) async fn run(
 
     let context = Arc::new(Context {
         kubelet,
-        reviewer: Reviewer::new(client),
+        reviewer: Reviewer::new(client.clone()),
+        revocations: Arc::new(Revocations::new(client)),
         stats: stats::Sampler::default(),
         node_logs: node_logs::NodeLogs::new(options.log_access),
         config: options.config,
@@ -170,7 +174,13 @@ async fn serve(
         Err(_) => return,
     };
     let peer = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-    let Ok(peer) = peer.map(|der| xebec_pki::Identity::from_der(der)).transpose() else { return };
+    let parse = |der: &[u8]| Ok::<_, xebec_pki::Error>((Identity::from_der(der)?, CertificateSummary::from_der(der)?));
+    let Ok(peer) = peer.map(|der| parse(der)).transpose() else { return };
+
+    let stream = Revocable::new(stream);
+    if let Some((user, certificate)) = &peer {
+        context.revocations.clone().follow(&stream, user.common_name.clone(), certificate.clone());
+    }
 
     let service = service_fn(move |request| {
         let context = context.clone();
@@ -183,20 +193,30 @@ async fn serve(
     }
 }
 
+async fn authenticate(
+    context: &Context,
+    peer: Option<(Identity, CertificateSummary)>,
+    headers: &http::HeaderMap,
+) -> Option<Identity> {
+    if let Some((user, certificate)) = peer {
+        let is_revoked = context.revocations.covers(&user.common_name, &certificate).await;
+        return (!is_revoked).then_some(user);
+    }
+
+    context.reviewer.authenticate(headers).await.unwrap_or_else(|error| {
+        tracing::warn!(error = with_causes(&error), "failed to review a bearer token");
+        None
+    })
+}
+
 async fn answer(
     request: Request<Incoming>,
     context: &Context,
-    peer: Option<xebec_pki::Identity>,
+    peer: Option<(Identity, CertificateSummary)>,
     slot: &Slot,
 ) -> Response<Body> {
-    let peer = if peer.is_some() { Ok(peer) } else { context.reviewer.authenticate(request.headers()).await };
-    let peer = &match peer {
-        Ok(Some(peer)) => peer,
-        Ok(None) => return plain(StatusCode::UNAUTHORIZED, "Unauthorized"),
-        Err(error) => {
-            tracing::warn!(error = with_causes(&error), "failed to review a bearer token");
-            return plain(StatusCode::UNAUTHORIZED, "Unauthorized");
-        }
+    let Some(peer) = &authenticate(context, peer, request.headers()).await else {
+        return plain(StatusCode::UNAUTHORIZED, "Unauthorized");
     };
 
     let path = request.uri().path().to_owned();
