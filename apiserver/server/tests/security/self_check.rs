@@ -19,7 +19,7 @@ async fn a_healthy_server_finds_nothing_and_says_so_only_with_a_permission() {
     api.get(MAPS).await;
 
     let nothing = json!({
-        "staleCaches": [], "unreadable": {}, "failingWebhooks": [], "failingConversions": {}, "expiringNodes": {},
+        "staleCaches": [], "unfilledCaches": {}, "unreadable": {}, "failingWebhooks": [], "failingConversions": {}, "expiringNodes": {},
         "incompleteRoles": [], "kubelets": {"unreachable": {}, "reachesOthers": false},
     });
     let (status, mut found) = api.get(PATH).await;
