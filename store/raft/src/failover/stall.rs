@@ -21,6 +21,8 @@ use crate::{
 
 /// One write or fsync of the log that takes longer than this many configured election timeouts is a stall.
 const STALL_ELECTION_TIMEOUTS: u32 = 5;
+/// Or this many of the timeout in effect, if that is longer.
+const STALL_EXTENDED_TIMEOUTS: u32 = 2;
 /// A successor's syncs must take less than this share of the stall bound.
 const SUCCESSOR_SYNC_PART: u32 = 2;
 /// Interval of stall checks.
@@ -119,9 +121,10 @@ impl StallMonitor {
         }
     }
 
-    /// A throttled CPU delays the log's thread too, and has extended the timeout in effect.
+    /// A throttled CPU has extended the timeout in effect. It delays the log's thread too, and more than once in one write.
     fn stall_bound(&self) -> Duration {
-        (self.node.timer().floor() * STALL_ELECTION_TIMEOUTS).max(self.node.election_timeout())
+        (self.node.timer().floor() * STALL_ELECTION_TIMEOUTS)
+            .max(self.node.election_timeout() * STALL_EXTENDED_TIMEOUTS)
     }
 
     /// Whether a disk wait is too long for this member to lead.
