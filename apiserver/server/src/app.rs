@@ -9,7 +9,7 @@ use crate::conversion::Converter;
 use crate::egress::Egress;
 use crate::filters::Fairness;
 use crate::http::{BodyBudget, Metrics};
-use crate::leadership::{AbandonedCandidates, PacketLoss};
+use crate::leadership::{AbandonedCandidates, PacketLoss, Starvation};
 use crate::objects::Objects;
 use crate::proxy::NodeStreams;
 use crate::storage::Pipeline;
@@ -64,6 +64,8 @@ pub struct App {
     pub abandoned_candidates: Arc<AbandonedCandidates>,
     /// The pings of other masters that lead.
     pub packet_loss: Arc<PacketLoss>,
+    /// This server's measurements of the CPU time that it gets.
+    pub starvation: Arc<Starvation>,
     /// Routes to aggregated API servers.
     pub aggregator: Arc<Aggregator>,
     /// The clients of deprecated API versions.

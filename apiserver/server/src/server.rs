@@ -237,6 +237,7 @@ fn build(flags: &Flags, port: u16, stop: &CancellationToken, background: &Cancel
         store_health: Arc::new(StoreHealth::new(stop.clone())),
         abandoned_candidates: Arc::default(),
         packet_loss: Arc::default(),
+        starvation: Arc::default(),
         aggregator: Arc::new(aggregator),
         deprecated_use: Arc::default(),
         converter,

@@ -3,22 +3,24 @@
 //! The lease is long, so that a leader outlasts a slow or absent store; fencing makes that safe. Failover is fast all the same,
 //! because a waiting candidate [revokes](super::failure_detector) the lease of a leader that has failed. A candidate whose API
 //! server cannot serve, or whose process hangs, stops renewing, and so gives way, but only if another one is able to take over.
-//! A leader whose store member's disk has stalled resigns, while that member still passes the revocation on.
+//! A leader whose store member's disk has stalled resigns, while that member still passes the revocation on. One that is
+//! [starved of CPU](super::starvation) writes its key again, and a candidate with CPU to spare then revokes its lease.
 
 use super::abandoned::retry_revocation;
 use super::failure_detector::revoke_when_failed;
 use super::fence::Holder;
 use super::renewals::Renewals;
-use super::{AbandonedCandidates, Fence, PacketLoss};
+use super::{AbandonedCandidates, Fence, PacketLoss, Starvation};
 use crate::store::{Compare, Kv, LeaseHold, Outcome, Store, StoreError, StoreWatch, Txn, WatchItem, prefix_end};
 use crate::store_health::StoreHealth;
 use crate::ticks;
 use serde::Serialize;
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -36,6 +38,11 @@ const LEASE: Duration = Duration::from_secs(LEASE_SECONDS.unsigned_abs());
 const NO_SPACE_PAUSE: Duration = Duration::from_secs(1);
 /// Interval at which a candidate reads the election itself, if neither a watch nor a failure detector would report a change.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// A leader checks whether it is starved when a tick is so late, or when its last renewal has taken more than a tick.
+const LATE_TICK: Duration = Duration::from_millis(20);
+/// The pause after a starved leader has asked for a successor. It doubles, for a cluster that is starved everywhere.
+const STARVED_PAUSE_MIN: Duration = Duration::from_secs(2);
+const STARVED_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Candidates of one election read at once.
 const CANDIDATES_MAX: i64 = 1000;
 
@@ -71,6 +78,8 @@ pub struct Candidacy {
     pub abandoned: Arc<AbandonedCandidates>,
     /// This API server's pings of the leaders' hosts.
     pub packet_loss: Arc<PacketLoss>,
+    /// This API server's measurements of the CPU time that it gets.
+    pub starvation: Arc<Starvation>,
 }
 
 /// Campaigns until leadership is lost or the receiver of `lines` is gone; then the lease is revoked, so that the next
@@ -104,12 +113,13 @@ pub async fn campaign(store: Arc<Store>, candidacy: Candidacy, lines: mpsc::Send
         lease,
         leads: AtomicBool::new(false),
         has_rivals: AtomicBool::new(false),
+        was_late: Notify::new(),
     };
     let ended = tokio::select! {
         () = stop.cancelled() => Ok(()),
         () = lines.closed() => Ok(()),
         ended = candidate.keep_alive(Renewals::since(asked), &lines) => ended,
-        ended = candidate.follow_election(&lines) => ended,
+        ended = candidate.take_part(&lines) => ended,
     };
     match ended {
         Ok(()) => tracing::debug!(election = name, identity, "candidate left the election"),
@@ -145,6 +155,8 @@ struct Candidate<'a> {
     lease: LeaseHold,
     leads: AtomicBool,
     has_rivals: AtomicBool,
+    /// Notified while it leads, has rivals, and is late.
+    was_late: Notify,
 }
 
 impl Candidate<'_> {
@@ -152,15 +164,20 @@ impl Candidate<'_> {
     async fn keep_alive(&self, mut renewals: Renewals, lines: &mpsc::Sender<Line>) -> Result<(), StoreError> {
         let mut ticks = ticks::interval(ALIVE_INTERVAL);
         loop {
-            ticks.tick().await;
+            let tick = ticks.tick().await;
             let age = renewals.age()?;
             if age >= RENEW_DEADLINE_MIN.max(self.store.timeouts.silence()) {
                 return Err(StoreError::Unavailable("the lease could not be renewed in time".into()));
             }
 
             let leads = self.leads.load(Ordering::Relaxed);
-            if leads && self.has_rivals.load(Ordering::Relaxed) && self.store.depends_on_stalled_disk() {
-                return Err(StoreError::Unavailable("the disk of this master's store member has stalled".into()));
+            if leads && self.has_rivals.load(Ordering::Relaxed) {
+                if self.store.depends_on_stalled_disk() {
+                    return Err(StoreError::Unavailable("the disk of this master's store member has stalled".into()));
+                }
+                if tick.elapsed() >= LATE_TICK || age > ALIVE_INTERVAL + LATE_TICK {
+                    self.was_late.notify_one();
+                }
             }
 
             let is_due = leads || age >= RENEW_AFTER;
@@ -178,23 +195,65 @@ impl Candidate<'_> {
     }
 
     /// Enters the election and follows it, until the client disconnects or the candidate's key is gone.
-    async fn follow_election(&self, lines: &mpsc::Sender<Line>) -> Result<(), StoreError> {
-        let name = &self.candidacy.name;
+    async fn take_part(&self, lines: &mpsc::Sender<Line>) -> Result<(), StoreError> {
         let ours = self.enter().await?;
+        tokio::select! {
+            ended = self.follow_election(&ours, lines) => ended,
+            never = self.ask_for_successor_while_starved(&ours) => match never {},
+        }
+    }
+
+    /// A second write of the leader's key is the request. Candidates of release 0.4 ignore it.
+    async fn ask_for_successor_while_starved(&self, ours: &Fence) -> Infallible {
+        let Candidacy { name, starvation, .. } = self.candidacy;
+        let mut pause = STARVED_PAUSE_MIN;
+        let mut asked = Instant::now();
+
+        loop {
+            self.was_late.notified().await;
+            if !starvation.is_starved().await {
+                continue;
+            }
+
+            if asked.elapsed() > 2 * STARVED_PAUSE_MAX {
+                pause = STARVED_PAUSE_MIN;
+            }
+            if pause == STARVED_PAUSE_MIN {
+                tracing::warn!(
+                    election = name,
+                    "this host is starved of CPU; a master with CPU to spare may take over"
+                );
+            }
+            if let Err(error) = self.store.commit(&self.write_of_key(ours.check())).await {
+                tracing::debug!(election = name, %error, "failed to ask for a successor");
+            }
+
+            asked = Instant::now();
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(STARVED_PAUSE_MAX);
+        }
+    }
+
+    async fn follow_election(&self, ours: &Fence, lines: &mpsc::Sender<Line>) -> Result<(), StoreError> {
+        let name = &self.candidacy.name;
         let mut watch = None;
+        let leaders_write = watch::Sender::new(0);
         let mut failure_detector: Option<(Holder, AbortOnDropHandle<()>)> = None;
 
         loop {
-            let Some((leader, revision)) = self.read_leader(&ours).await? else {
+            let Some((leader, revision)) = self.read_leader(ours).await? else {
                 tokio::time::sleep(ALIVE_INTERVAL).await;
                 continue;
             };
 
             let leads = leader.create_revision == ours.create_revision;
             let rival = Holder::of(&leader).filter(|_| !leads);
+            leaders_write.send_if_modified(|last| std::mem::replace(last, leader.mod_revision) != leader.mod_revision);
             if failure_detector.as_ref().map(|(watched, _)| *watched) != rival {
-                let begin =
-                    |holder| tokio::spawn(revoke_when_failed(Arc::clone(self.store), holder, self.candidacy.clone()));
+                let begin = |holder| {
+                    let store = Arc::clone(self.store);
+                    tokio::spawn(revoke_when_failed(store, holder, self.candidacy.clone(), leaders_write.subscribe()))
+                };
                 failure_detector = rival.map(|holder| (holder, AbortOnDropHandle::new(begin(holder))));
             }
 
@@ -222,19 +281,19 @@ impl Candidate<'_> {
     }
 
     async fn enter(&self) -> Result<Fence, StoreError> {
-        let Candidacy { name, identity, server, .. } = self.candidacy;
-        let key = Fence::candidate_key(name, self.lease.id);
-        let enter = Txn {
-            checks: vec![Compare::Unchanged { key: key.clone(), mod_revision: 0 }],
-            puts: vec![(key.clone(), Holder::value(identity, *server))],
-            lease: self.lease.id,
-            ..Txn::default()
-        };
+        let key = Fence::candidate_key(&self.candidacy.name, self.lease.id);
+        let enter = self.write_of_key(Compare::Unchanged { key: key.clone(), mod_revision: 0 });
 
         match self.store.commit(&enter).await? {
             Outcome::Committed(create_revision) => Ok(Fence { key, create_revision }),
             Outcome::Failed(_) => Err(StoreError::Refused("the candidate's key exists".into())),
         }
+    }
+
+    fn write_of_key(&self, check: Compare) -> Txn {
+        let Candidacy { name, identity, server, .. } = self.candidacy;
+        let puts = vec![(Fence::candidate_key(name, self.lease.id), Holder::value(identity, *server))];
+        Txn { checks: vec![check], puts, lease: self.lease.id, ..Txn::default() }
     }
 
     /// The oldest candidate's key and the revision of the read; `None` if the store did not respond.

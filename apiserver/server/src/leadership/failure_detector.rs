@@ -1,12 +1,14 @@
 //! Failure detector: a waiting candidate ends the leadership of a leader that has failed, long before its lease expires.
 //!
-//! There are three kinds of evidence. A refused connection proves that the leader's API server has exited (ADR 0019). A lease that
+//! There are four kinds of evidence. A refused connection proves that the leader's API server has exited (ADR 0019). A lease that
 //! is not renewed proves nothing if the store was out of reach, or if all masters are slow. So that counts only after the
 //! [silence](crate::store::Timeouts::silence) that the store's latencies allow, during which this server's own requests were
-//! answered (ADR 0115). And the leader's host may [lose packets](super::packet_loss) where others do not.
+//! answered (ADR 0115). The leader's host may [lose packets](super::packet_loss) where others do not. And the leader may say that it
+//! is [starved of CPU](super::starvation), while this host is not.
 
 use super::campaign::{Candidacy, LEASE_SECONDS};
 use super::fence::Holder;
+use super::starvation::Starvation;
 use crate::store::{Store, StoreError, Timeouts};
 use crate::ticks::until_tick;
 use std::io::ErrorKind;
@@ -15,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use xebec_apiserver_core::failure_detector::{FailureDetector, ProbeResult, Step};
 
@@ -29,14 +32,20 @@ const AGE_RESOLUTION: Duration = Duration::from_secs(1);
 const REVOKE_PAUSE: Duration = Duration::from_millis(20);
 
 /// Waits until the leader that holds this lease has failed, then revokes the lease. Lease IDs are not reused, so a false positive
-/// costs that leader its leadership and nothing else.
-pub(super) async fn revoke_when_failed(store: Arc<Store>, holder: Holder, candidacy: Candidacy) {
+/// costs that leader its leadership and nothing else. `writes` changes whenever the leader writes its key again.
+pub(super) async fn revoke_when_failed(
+    store: Arc<Store>,
+    holder: Holder,
+    candidacy: Candidacy,
+    writes: watch::Receiver<i64>,
+) {
     let own = candidacy.server;
     let is_remote = holder.server.ip() != own.ip();
     let reason = tokio::select! {
         () = wait_for_exit(holder.server), if holder.server != own => "its API server has exited",
         () = wait_for_silence(&store.timeouts, || store.lease_age(holder.lease)) => "its lease is not renewed",
         () = candidacy.packet_loss.wait(&store, holder.server, own.ip()), if is_remote => "its host loses packets",
+        () = wait_for_starvation(&candidacy.starvation, writes), if holder.server != own => "its host is starved of CPU",
     };
     tracing::info!(server = %holder.server, lease = format!("{:x}", holder.lease), reason, "the leader has failed; revoking its lease");
 
@@ -49,6 +58,15 @@ pub(super) async fn revoke_when_failed(store: Arc<Store>, holder: Holder, candid
         }
         tokio::time::sleep(REVOKE_PAUSE).await;
     }
+}
+
+async fn wait_for_starvation(own: &Starvation, mut writes: watch::Receiver<i64>) {
+    while writes.changed().await.is_ok() {
+        if own.can_take_over().await {
+            return;
+        }
+    }
+    std::future::pending().await
 }
 
 /// `read_age` gives the time since the lease was renewed, or `None` if it is gone.

@@ -7,6 +7,7 @@ mod fence;
 mod packet_loss;
 mod ping;
 mod renewals;
+mod starvation;
 
 pub use abandoned::AbandonedCandidates;
 #[cfg(test)]
@@ -14,6 +15,7 @@ use campaign::Line;
 pub use campaign::{Candidacy, campaign};
 pub use fence::{Fence, valid_name};
 pub use packet_loss::PacketLoss;
+pub use starvation::Starvation;
 
 #[cfg(test)]
 mod tests;

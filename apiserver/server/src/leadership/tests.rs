@@ -27,6 +27,7 @@ fn candidacy(server: SocketAddr, serving: &CancellationToken) -> Candidacy {
         store_health: Arc::new(StoreHealth::new(serving.clone())),
         abandoned: Arc::default(),
         packet_loss: Arc::default(),
+        starvation: Arc::new(Starvation::fixed(false, false)),
     }
 }
 
@@ -77,6 +78,45 @@ async fn a_leader_whose_server_cannot_serve_leads_until_another_candidate_can() 
     let mut second = enter(&store, &Candidacy { abandoned: failing.abandoned, ..candidacy(SERVER, &stop) }, &stop);
     assert!(until_leading(&mut second).await.create_revision > fence.create_revision);
     while first.recv().await.expect("it is told") != Line::Lost {}
+    stop.cancel();
+}
+
+#[tokio::test]
+async fn a_starved_leader_gives_way_only_to_a_candidate_with_cpu_to_spare() {
+    let (_running, store) = RunningStore::start().await;
+    let stop = CancellationToken::new();
+    let listeners = [(); 3].map(|()| std::net::TcpListener::bind("127.0.0.1:0").expect("a port"));
+    let on_host = |index: usize, is_starved, has_spare_cpu| Candidacy {
+        starvation: Arc::new(Starvation::fixed(is_starved, has_spare_cpu)),
+        ..candidacy(listeners[index].local_addr().expect("bound"), &stop)
+    };
+    // A stall of the runtime makes the leader's next tick late.
+    let stall = || std::thread::sleep(std::time::Duration::from_millis(600));
+
+    let mut starved = enter(&store, &on_host(0, true, false), &stop);
+    let fence = until_leading(&mut starved).await;
+    let mut slow = enter(&store, &on_host(1, false, false), &stop);
+    let has_asked = async || {
+        store.get(&fence.key).await.expect("a response").0.expect("it leads").mod_revision > fence.create_revision
+    };
+    while !has_asked().await {
+        stall();
+        assert_eq!(starved.recv().await, Some(Line::Alive));
+    }
+    for _ in 0..4 {
+        assert_eq!(starved.recv().await, Some(Line::Alive));
+    }
+
+    let _quick = enter(&store, &on_host(2, false, true), &stop);
+    let mut heartbeats = 0;
+    while starved.recv().await.expect("it is told") != Line::Lost {
+        heartbeats += 1;
+        assert!(heartbeats < 60, "it has kept its leadership");
+        if heartbeats % 4 == 0 {
+            stall();
+        }
+    }
+    until_leading(&mut slow).await;
     stop.cancel();
 }
 

@@ -61,6 +61,7 @@ pub async fn leadership(app: &App, user: &User, method: &Method, name: &str, que
         store_health,
         abandoned,
         packet_loss,
+        starvation: Arc::clone(&app.starvation),
     };
     // The campaign notices by itself when the client goes: its receiver is dropped with the body.
     tokio::spawn(campaign(store, candidacy, sender, stop));
