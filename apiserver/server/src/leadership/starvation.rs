@@ -43,13 +43,6 @@ impl Starvation {
         let was_starved = self.last_starved.lock().is_some_and(|last| last.elapsed() < HOLD_OFF);
         !was_starved && self.has_spare_cpu.take(|| (0..SPARE_ATTEMPTS_MAX).any(|_| gets_spare_cpu())).await
     }
-
-    /// Its measurements give these results for an hour.
-    #[cfg(test)]
-    pub(super) fn fixed(is_starved: bool, has_spare_cpu: bool) -> Self {
-        let fixed = |result| Measurement(Mutex::new(Some((Instant::now() + Duration::from_secs(3_600), result))));
-        Self { is_starved: fixed(is_starved), has_spare_cpu: fixed(has_spare_cpu), ..Self::default() }
-    }
 }
 
 /// The last result, and until when it holds.
@@ -102,6 +95,15 @@ fn gets_spare_cpu() -> bool {
 fn cpu_time(who: UsageWho) -> Duration {
     let micros = getrusage(who).map_or(0, |usage| (usage.user_time() + usage.system_time()).num_microseconds());
     Duration::from_micros(micros.unsigned_abs())
+}
+
+#[cfg(test)]
+impl Starvation {
+    /// Its measurements give these results for an hour.
+    pub(super) fn fixed(is_starved: bool, has_spare_cpu: bool) -> Self {
+        let fixed = |result| Measurement(Mutex::new(Some((Instant::now() + Duration::from_secs(3_600), result))));
+        Self { is_starved: fixed(is_starved), has_spare_cpu: fixed(has_spare_cpu), ..Self::default() }
+    }
 }
 
 #[cfg(test)]

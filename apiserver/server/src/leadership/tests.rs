@@ -90,8 +90,11 @@ async fn a_starved_leader_gives_way_only_to_a_candidate_with_cpu_to_spare() {
         starvation: Arc::new(Starvation::fixed(is_starved, has_spare_cpu)),
         ..candidacy(listeners[index].local_addr().expect("bound"), &stop)
     };
-    // A stall of the runtime makes the leader's next tick late.
-    let stall = || std::thread::sleep(std::time::Duration::from_millis(600));
+    let make_a_tick_late = async || {
+        tokio::time::pause();
+        tokio::time::advance(std::time::Duration::from_millis(600)).await;
+        tokio::time::resume();
+    };
 
     let mut starved = enter(&store, &on_host(0, true, false), &stop);
     let fence = until_leading(&mut starved).await;
@@ -100,11 +103,10 @@ async fn a_starved_leader_gives_way_only_to_a_candidate_with_cpu_to_spare() {
         store.get(&fence.key).await.expect("a response").0.expect("it leads").mod_revision > fence.create_revision
     };
     while !has_asked().await {
-        stall();
-        assert_eq!(starved.recv().await, Some(Line::Alive));
-    }
-    for _ in 0..4 {
-        assert_eq!(starved.recv().await, Some(Line::Alive));
+        make_a_tick_late().await;
+        for _ in 0..4 {
+            assert_eq!(starved.recv().await, Some(Line::Alive));
+        }
     }
 
     let _quick = enter(&store, &on_host(2, false, true), &stop);
@@ -113,7 +115,7 @@ async fn a_starved_leader_gives_way_only_to_a_candidate_with_cpu_to_spare() {
         heartbeats += 1;
         assert!(heartbeats < 60, "it has kept its leadership");
         if heartbeats % 4 == 0 {
-            stall();
+            make_a_tick_late().await;
         }
     }
     until_leading(&mut slow).await;
