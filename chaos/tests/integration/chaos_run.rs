@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use xebec_chaos::run::Flags;
 use xebec_machine::{cgroups, process::wait_for};
 
-/// Two runs of a development build at full load share two cores, so an election can take many times as long as usual.
+/// All hosts run a development build, and share two cores, so an election can take many times as long as usual.
 const SHARED_MACHINE: &str = "--outage-max=30s";
 /// Without it, the leader's faults would outlast that bound, and leave no time for the others.
 const SHORT_FAULTS: &str = "--fault-duration=4s";
@@ -82,21 +82,21 @@ fn flags(out: &Path, arguments: &[&str]) -> Result<Flags> {
     Ok(Line::try_parse_from([OsStr::new("chaos")].into_iter().chain(given).chain(own))?.line)
 }
 
-/// The two runs are concurrent, to save time.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_and_a_control_plane_pass_all_checks_under_faults() -> Result<()> {
-    let out = [tempfile::tempdir()?, tempfile::tempdir()?];
+async fn a_store_passes_all_checks_under_faults() -> Result<()> {
+    let out = tempfile::tempdir()?;
     // A copy at another path serves as the second build.
-    let next = out[0].path().join("xebec");
+    let next = out.path().join("xebec");
     fs::copy(binary()?, &next).context("cannot copy the program")?;
     let upgrade = format!("--upgrade-to={}", next.display());
     let store = [&STORE[..], &[upgrade.as_str()]].concat();
-    let (store, plane) = tokio::join!(
-        flags(out[0].path(), &store)?.run(CancellationToken::new()),
-        flags(out[1].path(), &PLANE)?.run(CancellationToken::new()),
-    );
-    store.context("the run on a store")?;
-    plane.context("the run on a control plane")
+    flags(out.path(), &store)?.run(CancellationToken::new()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_control_plane_passes_all_checks_under_faults() -> Result<()> {
+    let out = tempfile::tempdir()?;
+    flags(out.path(), &PLANE)?.run(CancellationToken::new()).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
