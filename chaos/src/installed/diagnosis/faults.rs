@@ -125,6 +125,27 @@ pub(in crate::installed) enum Fault {
     NodeServingForeign,
     /// A node's certificate is revoked by mistake
     NodeRevoked,
+
+    /// A workload of high priority takes a node from all other pods
+    PodsPreempted,
+    /// A node loses the label that pods select it by
+    NodeLabelRemoved,
+    /// A node stays cordoned after an upgrade
+    NodeLeftCordoned,
+    /// A namespace begins to enforce a Pod Security Standard that its workloads do not meet
+    PodSecurityEnforced,
+    /// An object has a finalizer whose controller is gone
+    FinalizerLeft,
+    /// All of a node's free pod addresses have leaked
+    PodAddressesLeaked,
+    /// A node's sandbox image is deleted
+    SandboxImageDeleted,
+    /// A node's network manager deletes the routes to all pods
+    RoutesFlushed,
+    /// A node's eviction threshold is above its free disk space
+    EvictionThresholdWrong,
+    /// A node starts with a clock that is two years behind
+    NodeClockBehind,
 }
 
 impl Fault {
@@ -207,6 +228,17 @@ impl Fault {
             Self::NodeCertExpired => injection.replace_node_certificate(node, "kubelet-client", Defect::Expired),
             Self::NodeServingForeign => injection.replace_node_certificate(node, "kubelet-server", Defect::Foreign),
             Self::NodeRevoked => injection.revoke(node),
+
+            Self::PodsPreempted => injection.preempt_all_pods(node),
+            Self::NodeLabelRemoved => injection.remove_label(node),
+            Self::NodeLeftCordoned => injection.cordon(node),
+            Self::PodSecurityEnforced => injection.enforce_pod_security(),
+            Self::FinalizerLeft => injection.leave_finalizer(),
+            Self::PodAddressesLeaked => injection.leak_pod_addresses(node),
+            Self::SandboxImageDeleted => injection.delete_sandbox_image(node),
+            Self::RoutesFlushed => injection.flush_routes(node),
+            Self::EvictionThresholdWrong => injection.raise_eviction_threshold(node),
+            Self::NodeClockBehind => injection.set_node_clock(node, -730 * DAY_SECONDS),
         }
     }
 }

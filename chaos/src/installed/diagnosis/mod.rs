@@ -7,6 +7,7 @@
 mod certificates;
 mod faults;
 mod healthy;
+mod incidents;
 mod injection;
 mod objects;
 mod operator;

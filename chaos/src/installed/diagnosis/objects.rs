@@ -27,7 +27,7 @@ pub(super) enum Endpoint {
     Untrusted,
 }
 
-fn culprit(names: &[&str]) -> Culprit {
+pub(super) fn culprit(names: &[&str]) -> Culprit {
     Culprit::Object(names.iter().map(|name| (*name).to_owned()).collect())
 }
 
@@ -36,7 +36,7 @@ fn rule(operation: &str, group: &str, resource: &str) -> Value {
 }
 
 impl Injection<'_> {
-    fn create(&mut self, collection: &str, object: &Value) -> Result<()> {
+    pub fn create(&mut self, collection: &str, object: &Value) -> Result<()> {
         let api = &self.testbed.api;
         let path = format!("{collection}/{}", object["metadata"]["name"].as_str().context("an object has no name")?);
         self.on_heal(move || api.delete(&path));

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::{
     Testbed,
-    workloads::{self, APPS, CORE, DATABASE_IP, DATABASE_NAME, ORDERS, PORT},
+    workloads::{self, APPS, CORE, DATABASE_IP, DATABASE_NAME, ORDERS, PORT, SHORT_LIVED},
 };
 
 /// Time for the control loops and a node to carry out a change.
@@ -190,8 +190,8 @@ fn use_new_service(testbed: &Testbed<'_>, node: &str) -> Result<()> {
 }
 
 fn delete_namespace(testbed: &Testbed<'_>) -> Result<()> {
-    let path = "/api/v1/namespaces/short-lived";
-    testbed.api.ensure("/api/v1/namespaces", &json!({"metadata": {"name": "short-lived"}}))?;
+    let path = &format!("/api/v1/namespaces/{SHORT_LIVED}");
+    testbed.api.ensure("/api/v1/namespaces", &json!({"metadata": {"name": SHORT_LIVED}}))?;
     if testbed.api.get(path).is_ok_and(|namespace| namespace["metadata"]["deletionTimestamp"].is_null()) {
         testbed.api.delete(path)?;
     }

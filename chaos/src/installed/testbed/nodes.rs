@@ -119,6 +119,13 @@ impl Nodes {
         self.start_with(node, String::new())
     }
 
+    /// Restarts the agent with these flags beside its usual ones.
+    pub fn set_flags(&self, node: &Host, flags: &[&str]) -> Result<()> {
+        let flags: Vec<String> = flags.iter().map(|flag| (*flag).to_owned()).collect();
+        xebec_cluster::set_node_args(&self.cluster, node, &flags)?;
+        self.power_on(node)
+    }
+
     pub fn power_off(&self, node: &Host) -> Result<()> {
         self.runtime(node).signal(Signal::SIGCONT)?;
         xebec_cluster::kill_worker_host(&self.cluster, node)

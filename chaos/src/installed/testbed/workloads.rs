@@ -9,6 +9,8 @@ use xebec_cluster::images::BUSYBOX_IMAGE;
 use super::{Api, Nodes};
 
 pub const NAMESPACE: &str = "shop";
+/// A namespace that a client creates and deletes.
+pub const SHORT_LIVED: &str = "short-lived";
 pub const CORE: &str = "/api/v1/namespaces/shop";
 pub const APPS: &str = "/apis/apps/v1/namespaces/shop";
 pub const CRD_NAME: &str = "orders.example.test";
@@ -70,6 +72,7 @@ pub fn workload(name: &str, script: &str) -> Value {
         "name": "main",
         "image": BUSYBOX_IMAGE,
         "command": ["/bin/sh", "-c", script],
+        "resources": {"requests": {"memory": "4Mi"}},
         "env": [{"name": "NODE", "valueFrom": {"fieldRef": {"fieldPath": "spec.nodeName"}}}],
     });
     let pod = json!({"containers": [container], "terminationGracePeriodSeconds": 1});
