@@ -34,13 +34,15 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const SILENT_POLLS_MAX: u32 = 320;
 /// Time for the children of a killed supervisor to exit.
 const PREVIOUS_CHILDREN_WAIT: Duration = Duration::from_secs(10);
-/// Clients stop before their servers. The time is that between SIGTERM and SIGKILL.
-const STOP_ORDER: [(&[Child], Duration); 2] =
-    [(&[Child::ControlLoops], Duration::from_secs(3)), (&[Child::Apiserver, Child::Store], Duration::from_secs(40))];
+/// Clients stop before their servers, or their requests in flight would fail. The time is that between SIGTERM and SIGKILL. The API
+/// server gets its `--shutdown-delay-duration` in addition.
+const STOP_ORDER: [(Child, Duration); 3] = [
+    (Child::ControlLoops, Duration::from_secs(3)),
+    (Child::Apiserver, Duration::from_secs(10)),
+    (Child::Store, Duration::from_secs(40)),
+];
 /// Time for a killed child to exit.
 const KILL_WAIT: Duration = Duration::from_secs(5);
-/// Time for the API server to stop after its `--shutdown-delay-duration`.
-const DRAINED_APISERVER_GRACE: Duration = Duration::from_secs(10);
 
 /// What all children are started with.
 struct Settings {
@@ -148,36 +150,25 @@ impl Supervised {
 }
 
 fn stop_in_order(children: &mut [Supervised], shutdown_delay: Duration, systemd: &Systemd) -> Result<()> {
-    let mut order = STOP_ORDER.to_vec();
-    if !shutdown_delay.is_zero() {
-        // The API server needs the store for as long as it serves.
-        order.insert(1, (&[Child::Apiserver], shutdown_delay + DRAINED_APISERVER_GRACE));
-    }
+    for (child, grace) in STOP_ORDER {
+        let state = children.iter_mut().find(|supervised| supervised.child == child).map(|found| &mut found.state);
+        let Some(State::Running(process)) = state else { continue };
+        let grace = if child == Child::Apiserver { grace + shutdown_delay } else { grace };
+        let child = child.name();
 
-    for (group, grace) in order {
-        let mut stopping = Vec::new();
-        for supervised in children.iter_mut().filter(|supervised| group.contains(&supervised.child)) {
-            if let State::Running(process) = &mut supervised.state {
-                process.signal(Signal::SIGTERM)?;
-                // A paused process would not handle it.
-                process.signal(Signal::SIGCONT)?;
-                stopping.push((supervised.child.name(), process));
-            }
-        }
+        process.signal(Signal::SIGTERM)?;
+        // A paused process would not handle it.
+        process.signal(Signal::SIGCONT)?;
 
-        let deadline = Instant::now() + grace;
-        for (child, process) in stopping {
-            let left = deadline.saturating_duration_since(Instant::now());
-            // When the master restarts itself, systemd's watchdog keeps running.
-            let exit = || {
-                systemd.notify();
-                Ok(process.exit()?)
-            };
-            if wait_for(left, child, exit).is_err() {
-                tracing::warn!(child, ?grace, "child process did not stop in time; killing it");
-                process.signal(Signal::SIGKILL)?;
-                wait_for(KILL_WAIT, &format!("{child} to exit"), || Ok(process.exit()?))?;
-            }
+        // When the master restarts itself, systemd's watchdog keeps running.
+        let exit = || {
+            systemd.notify();
+            Ok(process.exit()?)
+        };
+        if wait_for(grace, child, exit).is_err() {
+            tracing::warn!(child, ?grace, "child process did not stop in time; killing it");
+            process.signal(Signal::SIGKILL)?;
+            wait_for(KILL_WAIT, &format!("{child} to exit"), || Ok(process.exit()?))?;
         }
     }
     Ok(())

@@ -8,15 +8,15 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use hyper_util::server::graceful::{GracefulShutdown, Watcher};
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 use xebec_client::connection_shares::{ConnectionShares, Slot};
 use xebec_store_write_coalescing::CoalescingStream;
 
@@ -24,6 +24,8 @@ use xebec_store_write_coalescing::CoalescingStream;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time a client may take to send a request's head.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(32);
+/// Time for a new connection's first request, before it is told to close. The client has sent it, and could not tell if it ran.
+const FIRST_REQUEST_GRACE: Duration = Duration::from_secs(1);
 /// Bytes of a request's headers, as upstream. ID tokens and impersonation grow with a user's groups.
 const HEADER_BYTES_MAX: u32 = 1 << 20;
 /// Header lines of an HTTP/1 request.
@@ -71,16 +73,15 @@ pub async fn serve<H, F>(
     F: Future<Output = Reply> + Send + 'static,
 {
     let acceptor = tokio_rustls::TlsAcceptor::from(tls);
-    let mut graceful = GracefulShutdown::new();
-    let mut leaving = JoinSet::new();
+    let mut goaway = CancellationToken::new();
+    let tasks = TaskTracker::new();
     let connections = ConnectionShares::new(CONNECTIONS_MAX);
 
     loop {
         let accepted = tokio::select! {
             () = stop.cancelled() => break,
             () = store_health.goaway_wanted() => {
-                leaving.spawn(std::mem::take(&mut graceful).shutdown());
-                while leaving.try_join_next().is_some() {}
+                std::mem::take(&mut goaway).cancel();
                 continue;
             }
             accepted = listener.accept() => accepted,
@@ -97,10 +98,10 @@ pub async fn serve<H, F>(
         let slot = Arc::new(connections.admit(address.ip()));
         let acceptor = acceptor.clone();
         let handle = handle.clone();
-        let watcher = graceful.watcher();
+        let goaway = goaway.clone();
         let certified = Arc::clone(certified);
-        tokio::spawn(async move {
-            let served = slot.serve(connection(acceptor, stream, address, &slot, &certified, handle, watcher)).await;
+        tasks.spawn(async move {
+            let served = slot.serve(connection(acceptor, stream, address, &slot, &certified, handle, goaway)).await;
             if served.is_none() && slot.is_displaced() {
                 tracing::warn!(%address, "too many connections; closed the oldest of the client that holds the most");
             }
@@ -108,8 +109,9 @@ pub async fn serve<H, F>(
     }
 
     drop(listener);
-    leaving.spawn(graceful.shutdown());
-    if tokio::time::timeout(grace, leaving.join_all()).await.is_err() {
+    goaway.cancel();
+    tasks.close();
+    if tokio::time::timeout(grace, tasks.wait()).await.is_err() {
         tracing::info!("listener: connections remained at the end of the grace period");
     }
 }
@@ -121,7 +123,7 @@ async fn connection<H, F>(
     slot: &Arc<Slot>,
     certified: &CertifiedConnections,
     handle: H,
-    watcher: Watcher,
+    goaway: CancellationToken,
 ) where
     H: Fn(Arc<Peer>, http::Request<InboundBody>) -> F + Clone + Send + Sync + 'static,
     F: Future<Output = Reply> + Send + 'static,
@@ -182,7 +184,19 @@ async fn connection<H, F>(
     } else {
         Either::Right(stream)
     };
-    let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service).into_owned();
+    let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
+
+    let must_close = async {
+        goaway.cancelled().await;
+        tokio::time::timeout(FIRST_REQUEST_GRACE, first_request.cancelled()).await.ok();
+    };
+    let served = async {
+        tokio::select! {
+            ended = connection.as_mut() => return ended,
+            () = must_close => connection.as_mut().graceful_shutdown(),
+        }
+        connection.await
+    };
 
     // hyper times HTTP/1 headers only once it knows the protocol, and HTTP/2 headers never.
     let stays_silent = async {
@@ -191,7 +205,7 @@ async fn connection<H, F>(
         }
     };
     tokio::select! {
-        ended = watcher.watch(connection) => {
+        ended = served => {
             if let Err(error) = ended {
                 tracing::debug!(%address, error, "connection failed");
             }

@@ -142,6 +142,28 @@ async fn a_draining_server_is_not_ready_and_still_serves() {
 }
 
 #[tokio::test]
+async fn a_connection_that_was_accepted_before_the_shutdown_gets_its_first_response() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    let world = World::new();
+    let url = world.server_with(&["--shutdown-grace-seconds=600"]).await;
+    let address = url.trim_start_matches("https://");
+    let accepted = TcpStream::connect(address).await.expect("a connection");
+    // Connections are accepted in their order.
+    assert_eq!(world.client(&url, Some("admin")).get("/livez/ping").await.0, StatusCode::OK);
+
+    world.signal_shutdown();
+    eventually("the port is closed", async || TcpStream::connect(address).await.is_err()).await;
+
+    let connector = tokio_rustls::TlsConnector::from(xebec_pki::unverified_client_config());
+    let mut stream = connector.connect("localhost".try_into().expect("a name"), accepted).await.expect("a handshake");
+    stream.write_all(b"GET /livez/ping HTTP/1.1\r\nHost: localhost\r\n\r\n").await.expect("a request");
+    let mut status_line = [0; 12];
+    stream.read_exact(&mut status_line).await.expect("a response");
+    assert_eq!(&status_line, b"HTTP/1.1 200");
+}
+
+#[tokio::test]
 async fn the_listener_has_a_minimum_version_and_certificates_by_name() {
     let world = World::new();
     let sni = format!(
