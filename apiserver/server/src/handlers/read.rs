@@ -11,7 +11,7 @@ use http::StatusCode;
 use std::sync::Arc;
 use std::time::Duration;
 use xebec_api::Status;
-use xebec_apiserver_core::request::{ListOptions, ResourceVersionMatch};
+use xebec_apiserver_core::request::{ListOptions, ResourceVersionMatch, Verb};
 use xebec_failpoints::{Failpoint, is_enabled};
 
 /// Time a consistent read waits for the cache before it goes to the store itself, as upstream.
@@ -20,6 +20,10 @@ const CACHE_WAIT: Duration = Duration::from_secs(3);
 const FUTURE_WAIT: Duration = Duration::from_secs(3);
 /// Objects read from the store at once.
 const STORE_PAGE_KEYS: usize = 500;
+/// A page ends early with this much, as the API allows: its client holds all of it at once.
+const PAGE_BYTES_MAX: usize = 16 << 20;
+/// The `limit` of client-go's pager. A client with a higher one may count on getting everything.
+const PAGER_LIMIT: usize = 500;
 /// Largest collection that is read from the store for a list with selectors, when the cache lags.
 const SCAN_KEYS_MAX: usize = 5000;
 /// Upstream's message for a continue token whose revision has been compacted.
@@ -235,9 +239,11 @@ fn from_snapshot(
 
     let mut listed = Listed { entries: Vec::new(), revision, rest: String::new(), remaining: None };
     let mut last = None;
+    let mut bytes = 0;
     for (key, entry) in matching.by_ref() {
         listed.entries.push(Arc::clone(entry));
-        if limit > 0 && listed.entries.len() == limit {
+        bytes += entry.size_bytes();
+        if is_full(request, limit, listed.entries.len(), bytes) {
             last = Some(Arc::clone(key));
             break;
         }
@@ -255,6 +261,12 @@ fn from_snapshot(
         }
     }
     listed
+}
+
+/// The deletion of a collection has no further pages, and bounds its own memory.
+fn is_full(request: &ResourceRequest, limit: usize, objects: usize, bytes: usize) -> bool {
+    let is_paging = request.info.verb == Verb::List && limit <= PAGER_LIMIT;
+    limit > 0 && (objects == limit || (is_paging && bytes >= PAGE_BYTES_MAX))
 }
 
 struct Page<'a> {
@@ -276,6 +288,7 @@ async fn from_store(request: &ResourceRequest, page: Page<'_>) -> Result<Listed,
     let keys =
         if page.limit == 0 || request.has_selector() { STORE_PAGE_KEYS } else { page.limit.min(STORE_PAGE_KEYS) };
 
+    let mut bytes = 0;
     loop {
         let read = objects.store.list(&start, &end, keys as i64, listed.revision).await?;
         if listed.revision == 0 {
@@ -290,8 +303,9 @@ async fn from_store(request: &ResourceRequest, page: Page<'_>) -> Result<Listed,
             if !(page.filter)(&key, &entry) {
                 continue;
             }
+            bytes += entry.size_bytes();
             listed.entries.push(entry);
-            if page.limit > 0 && listed.entries.len() == page.limit && left > 0 {
+            if is_full(request, page.limit, listed.entries.len(), bytes) && left > 0 {
                 listed.rest = ContinueToken::after(listed.revision, key.strip_prefix(&local).unwrap_or(&key)).encode();
                 listed.remaining = (!request.has_selector()).then_some(left);
                 return Ok(listed);

@@ -67,6 +67,37 @@ async fn a_list_is_the_same_in_every_form_however_large() {
 }
 
 #[tokio::test]
+async fn a_pager_gets_large_objects_in_pages_of_bounded_size() {
+    let world = World::new();
+    let api = world.client(&world.server().await, Some("admin"));
+    let mut last = Value::Null;
+    for number in 0..20 {
+        let mut object = map(&format!("m{number:02}"));
+        object["data"]["a"] = json!("a".repeat(1_000_000));
+        last = api.create(MAPS, &object).await;
+    }
+    let metadata = api.with("accept", "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io");
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+
+    // From the cache, and from the store.
+    for version in [String::new(), format!("&resourceVersion={}", text(&last["metadata"]["resourceVersion"]))] {
+        let mut page = metadata.get(&format!("{MAPS}?limit=500{version}")).await.1;
+        let mut names = contents(&page);
+        assert!((1..20).contains(&names.len()), "{}", names.len());
+
+        while let Some(token) = page["metadata"]["continue"].as_str() {
+            page = metadata.get(&format!("{MAPS}?limit=500&continue={token}")).await.1;
+            names.extend(contents(&page));
+        }
+        assert_eq!(names, contents(&metadata.get(&format!("{MAPS}?limit=501")).await.1));
+        assert_eq!(names.len(), 20);
+    }
+
+    assert_eq!(api.delete(&format!("{MAPS}?limit=500")).await.0, StatusCode::OK);
+    assert_eq!(contents(&metadata.get(MAPS).await.1), []);
+}
+
+#[tokio::test]
 async fn a_full_store_loses_its_history_and_keeps_its_objects() {
     let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
