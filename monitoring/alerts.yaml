@@ -181,6 +181,11 @@ groups:
         for: 3m
         annotations:
           summary: "This does not hold: each node's DNS answers. Run `xebec status`."
+      - alert: XebecHealthPodSandboxes
+        expr: max by (severity) (xebec_health_findings{check="pod-sandboxes"}) > 0
+        for: 3m
+        annotations:
+          summary: "This does not hold: each node creates the sandboxes of its pods. Run `xebec status`."
       - alert: XebecHealthWebhooks
         expr: max by (severity) (xebec_health_findings{check="webhooks"}) > 0
         for: 3m
@@ -196,6 +201,16 @@ groups:
         for: 30m
         annotations:
           summary: "This does not hold: no quota denies a controller its pods. Run `xebec status`."
+      - alert: XebecHealthScheduling
+        expr: max by (severity) (xebec_health_findings{check="scheduling"}) > 0
+        for: 15m
+        annotations:
+          summary: "This does not hold: no pod waits because of a cordon, a preemption or a node's lost label. Run `xebec status`."
+      - alert: XebecHealthNamespaces
+        expr: max by (severity) (xebec_health_findings{check="namespaces"}) > 0
+        for: 30m
+        annotations:
+          summary: "This does not hold: nothing holds up the deletion of a namespace. Run `xebec status`."
       - alert: XebecHealthSpace
         expr: max by (severity) (xebec_health_findings{check="space"}) > 0
         for: 3m

@@ -141,7 +141,7 @@ impl Webhook {
         );
 
         Finding {
-            hosts: hosts(self.service.as_ref(), backends),
+            needs: hosts(self.service.as_ref(), backends),
             blocks_leases: self.intercepts_leases && !fails_open,
             ..Finding::warning(Check::Webhooks, message).of(name)
         }
@@ -174,7 +174,7 @@ pub fn of_api_services(list: &Value, backends: &Backends) -> Vec<Finding> {
         );
 
         let hosts = hosts(service_name(&api["spec"]["service"]).as_ref(), backends);
-        Finding { hosts, ..Finding::warning(Check::AggregatedApis, message).of(name).since(since.parse().ok()) }
+        Finding { needs: hosts, ..Finding::warning(Check::AggregatedApis, message).of(name).since(since.parse().ok()) }
     };
     bounded(unavailable(list).map(finding).collect(), |rest| {
         format!("{rest} more aggregated APIs are unavailable: run `kubectl get apiservices`.")

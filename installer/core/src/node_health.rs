@@ -42,6 +42,30 @@ pub fn findings(total: usize, unready: &[UnreadyNode]) -> Vec<Finding> {
     })
 }
 
+/// A ready node that evicts pods, or takes no new ones.
+#[derive(Clone, Debug)]
+pub struct PressedNode {
+    pub name: String,
+    /// Such as `DiskPressure`.
+    pub condition: String,
+    pub since: Option<Timestamp>,
+}
+
+pub fn of_pressure(nodes: &[PressedNode]) -> Vec<Finding> {
+    let finding = |node: &PressedNode| {
+        let PressedNode { name, condition, .. } = node;
+        let message = format!(
+            "The node {name} has {condition}{}, so it evicts pods and takes few new ones: free that resource there, or correct \
+             eviction-hard in args.node.",
+            since(node.since)
+        );
+        Finding::warning(Check::Nodes, message).of(name).since(node.since)
+    };
+    bounded(nodes.iter().map(finding).collect(), |rest| {
+        format!("{rest} more nodes are under pressure: run `kubectl describe nodes`.")
+    })
+}
+
 fn describe(node: &UnreadyNode) -> String {
     let UnreadyNode { name, message, stateful_pods, .. } = node;
     let since = since(node.since);

@@ -60,6 +60,7 @@ const HEAD_START: Duration = Duration::from_secs(1);
 
 const NODE_CHECKS: &[Check] =
     &[Check::Nodes, Check::PodNetwork, Check::ServiceRules, Check::NetworkPolicies, Check::Dns];
+const OBJECT_CHECKS: &[Check] = &[Check::ControlLoops, Check::Scheduling, Check::Namespaces];
 const EXTENSION_CHECKS: &[Check] = &[Check::Webhooks, Check::AggregatedApis];
 const SELF_CHECKS: &[Check] = &[
     Check::WatchCaches,
@@ -102,6 +103,7 @@ struct ClusterReads {
     nodes: Result<Vec<Finding>>,
     extensions: Result<Extensions>,
     denied: Result<Vec<Finding>>,
+    without_sandbox: Result<Vec<Finding>>,
 }
 
 /// The list as it is now.
@@ -269,8 +271,9 @@ impl Evidence {
 
         // Without a leader, objects wait as a matter of course.
         let of_loops = match reads.reconciling {
-            Ok(()) => self.read("New objects", &[Check::ControlLoops], reads.unattended),
+            Ok(()) => self.read("New objects", OBJECT_CHECKS, reads.unattended),
             Err(error) => {
+                self.unchecked.extend([Check::Scheduling, Check::Namespaces]);
                 let message = format!("Nothing reconciles ({}): read the masters' logs.", one_line(&error));
                 Some(vec![Finding::failure(Check::ControlLoops, message)])
             }
@@ -279,13 +282,15 @@ impl Evidence {
         let extensions = self.read("Webhooks and aggregated APIs", EXTENSION_CHECKS, reads.extensions);
         let of_extensions = extensions.map(|extensions| extensions.findings(servers));
         let of_denials = self.read("Quotas", &[Check::Quotas], reads.denied);
+        let of_sandboxes = self.read("The pods that start", &[Check::PodSandboxes], reads.without_sandbox);
 
-        self.findings.extend([of_loops, of_nodes, of_extensions, of_denials].into_iter().flatten().flatten());
+        self.findings
+            .extend([of_loops, of_nodes, of_extensions, of_denials, of_sandboxes].into_iter().flatten().flatten());
     }
 }
 
 fn cluster_checks() -> Vec<Check> {
-    [&[Check::ControlLoops, Check::Quotas], NODE_CHECKS, EXTENSION_CHECKS].concat()
+    [OBJECT_CHECKS, &[Check::Quotas, Check::PodSandboxes], NODE_CHECKS, EXTENSION_CHECKS].concat()
 }
 
 async fn read_store(machine: &Machine, address: IpAddr) -> Result<(BTreeMap<String, Report>, Option<Record>)> {
@@ -307,15 +312,16 @@ async fn read_cluster(machine: &Machine, members: &[&Member], deadline: Deadline
 
     let server = &ApiServer::at(machine, address).await?;
     let reconciles = async || check_reconciling_at(machine, address, members).await;
-    let (control_plane, reconciling, unattended, nodes, extensions, denied) = tokio::join!(
+    let (control_plane, reconciling, unattended, nodes, extensions, denied, without_sandbox) = tokio::join!(
         deadline.limit(ControlPlane::read(machine, address)),
         deadline.limit(retry(FAILOVER_MAX, reconciles)),
         deadline.limit(workloads::unattended(machine, server)),
         deadline.limit(nodes::findings(&server.client)),
         deadline.limit(Extensions::read(server)),
         deadline.limit(workloads::denied(server)),
+        deadline.limit(workloads::without_sandbox(server)),
     );
-    Ok(ClusterReads { control_plane, reconciling, unattended, nodes, extensions, denied })
+    Ok(ClusterReads { control_plane, reconciling, unattended, nodes, extensions, denied, without_sandbox })
 }
 
 /// The `ready` server may have a wrong clock, so the word of any other counts too.

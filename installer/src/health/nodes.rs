@@ -14,7 +14,7 @@ use xebec_installer_core::{
         Finding, LINES_MAX,
         network::{self, Agent, Failure, Part},
     },
-    node_health::{self, UnreadyNode},
+    node_health::{self, PressedNode, UnreadyNode},
 };
 use xebec_node_core::self_check;
 
@@ -24,6 +24,7 @@ const FAILURES_MAX: usize = 16;
 pub(super) async fn findings(client: &Client) -> Result<Vec<Finding>> {
     let mut total = 0;
     let mut unready_nodes = Vec::new();
+    let mut pressed_nodes = Vec::new();
     let mut agents = BTreeMap::new();
 
     // In pages, since a master's supervisor does this too, and keeps little of each Node.
@@ -32,6 +33,7 @@ pub(super) async fn findings(client: &Client) -> Result<Vec<Finding>> {
         let page = Api::<Node>::all(client.clone()).list(&params).await?;
         total += page.items.len();
         unready_nodes.extend(page.iter().filter_map(unready));
+        pressed_nodes.extend(page.iter().filter_map(pressed));
         agents.extend(page.iter().filter_map(|node| Some((node.name_any(), agent(node)?))));
 
         params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
@@ -43,7 +45,8 @@ pub(super) async fn findings(client: &Client) -> Result<Vec<Finding>> {
     let silent = unready_nodes.iter_mut().take(LINES_MAX).filter(|node| node.message.is_none());
     try_join_all(silent.map(|node| add_stateful_pods(client, node))).await?;
 
-    Ok([node_health::findings(total, &unready_nodes), network::findings(&agents, Timestamp::now())].concat())
+    let of_network = network::findings(&agents, Timestamp::now());
+    Ok([node_health::findings(total, &unready_nodes), node_health::of_pressure(&pressed_nodes), of_network].concat())
 }
 
 fn ready_condition(node: &Node) -> Option<&NodeCondition> {
@@ -62,6 +65,7 @@ fn agent(node: &Node) -> Option<Agent> {
             self_check::Part::Dns => Part::Dns,
             self_check::Part::Forwarding => Part::Forwarding,
             self_check::Part::Firewall => Part::Firewall,
+            self_check::Part::PodRoutes => Part::PodRoutes,
             self_check::Part::Peer(name) => Part::Peer(name),
             self_check::Part::LargePackets(name) => Part::LargePackets(name),
         };
@@ -87,6 +91,19 @@ fn unready(node: &Node) -> Option<UnreadyNode> {
         message: ConditionStatus::False.is(&ready.status).then(|| ready.message.clone().unwrap_or_default()),
         stateful_pods: Vec::new(),
     })
+}
+
+fn pressed(node: &Node) -> Option<PressedNode> {
+    use NodeConditionType::{DiskPressure, MemoryPressure, PIDPressure};
+
+    ready_condition(node).filter(|ready| ConditionStatus::True.is(&ready.status))?;
+    let pressure = node.status.as_ref()?.conditions.iter().flatten().find(|condition| {
+        ConditionStatus::True.is(&condition.status)
+            && [DiskPressure, MemoryPressure, PIDPressure].iter().any(|kind| kind.is(&condition.type_))
+    })?;
+
+    let since = pressure.last_transition_time.as_ref().map(|time| time.0);
+    Some(PressedNode { name: node.name_any(), condition: pressure.type_.clone(), since })
 }
 
 async fn add_stateful_pods(client: &Client, node: &mut UnreadyNode) -> Result<()> {
@@ -116,6 +133,19 @@ mod tests {
         let annotations = report.map(|report| json!({self_check::ANNOTATION: report}));
         let status = json!({"conditions": [{"type": "Ready", "status": ready}]});
         serde_json::from_value(json!({"metadata": {"annotations": annotations}, "status": status})).unwrap()
+    }
+
+    #[test]
+    fn pressure_counts_only_while_the_node_is_ready() {
+        let with_pressure = |ready| {
+            let mut node = node(ready, None);
+            let pressure = serde_json::from_value(json!({"type": "DiskPressure", "status": "True"})).unwrap();
+            node.status.as_mut().unwrap().conditions.as_mut().unwrap().push(pressure);
+            pressed(&node)
+        };
+
+        assert_eq!(with_pressure("True").unwrap().condition, "DiskPressure");
+        assert!(with_pressure("Unknown").is_none() && pressed(&node("True", None)).is_none());
     }
 
     #[test]

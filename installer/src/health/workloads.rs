@@ -4,7 +4,11 @@ use anyhow::Result;
 use futures::future::try_join_all;
 use jiff::Timestamp;
 use xebec_api::typed::network_policy;
-use xebec_installer_core::health::{Finding, workloads};
+use xebec_installer_core::health::{
+    Finding, namespaces, sandboxes,
+    scheduling::{self, Surroundings, Waiting},
+    workloads,
+};
 
 use super::{api_server::ApiServer, extensions};
 use crate::machine::Machine;
@@ -15,20 +19,62 @@ const POLICIES_PATH: &str = "/apis/networking.k8s.io/v1/networkpolicies?limit=50
 const QUOTAS_PATH: &str = "/api/v1/resourcequotas?limit=2000";
 const POLICY_BINDINGS_PATH: &str = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicybindings?limit=500";
 const FAILED_CREATIONS_PATH: &str = "/api/v1/events?limit=500&fieldSelector=reason%3DFailedCreate";
+const SECURED_NAMESPACES_PATH: &str =
+    "/api/v1/namespaces?limit=2000&labelSelector=pod-security.kubernetes.io/enforce+in+(baseline,restricted)";
+const LIMIT_RANGES_PATH: &str = "/api/v1/limitranges?limit=2000";
+const STARTING_PODS_PATH: &str = "/api/v1/pods?limit=100&fieldSelector=spec.nodeName!%3D,status.phase%3DPending";
+const FAILED_SANDBOXES_PATH: &str = "/api/v1/events?limit=500&fieldSelector=reason%3DFailedCreatePodSandBox";
+const TERMINATING_NAMESPACES_PATH: &str = "/api/v1/namespaces?limit=100&fieldSelector=status.phase%3DTerminating";
 /// Denials whose owners are read.
 const OWNERS_MAX: usize = 30;
+/// Groups of unschedulable pods whose cause is looked for.
+const UNSCHEDULABLE_MAX: usize = 5;
 
-/// What the scheduler or the controllers have not looked at.
+/// What the scheduler or the controllers have not looked at, or cannot finish.
 pub(super) async fn unattended(machine: &Machine, server: &ApiServer) -> Result<Vec<Finding>> {
-    let (pods, deployments, of_policies) = tokio::try_join!(
+    let (pods, deployments, terminating, of_policies) = tokio::try_join!(
         server.get(PENDING_PODS_PATH),
         server.get(DEPLOYMENTS_PATH),
+        server.get(TERMINATING_NAMESPACES_PATH),
         unresolved_policy(machine, server)
     )?;
 
     let now = Timestamp::now();
-    let findings = [workloads::of_pending_pods(&pods, now), workloads::of_deployments(&deployments, now), of_policies];
-    Ok(findings.into_iter().flatten().collect())
+    let waiting = scheduling::waiting(&pods, now);
+    let causes = try_join_all(waiting.iter().take(UNSCHEDULABLE_MAX).map(|pods| unschedulable(server, pods))).await?;
+    let of_scheduling = scheduling::distinct(causes.into_iter().flatten().collect());
+
+    let unseen = [workloads::of_pending_pods(&pods, now), workloads::of_deployments(&deployments, now), of_policies];
+    Ok(unseen.into_iter().flatten().chain(of_scheduling).chain(namespaces::findings(&terminating, now)).collect())
+}
+
+/// The API server has validated the selector's labels, so they need no escaping but of `=`.
+async fn unschedulable(server: &ApiServer, waiting: &Waiting<'_>) -> Result<Option<Finding>> {
+    let namespace = format!("/api/v1/namespaces/{}", waiting.namespace);
+    let nodes = format!("/api/v1/nodes?limit=100&labelSelector={}", waiting.node_selector.replace('=', "%3D"));
+    let pods = format!("{namespace}/pods?limit=100&fieldSelector=status.phase%3DRunning");
+    let (nodes, pods) = tokio::try_join!(server.get(&nodes), server.get(&pods))?;
+
+    let of_nodes = waiting.of_nodes(&Surroundings { nodes, pods });
+    if of_nodes.is_some() || !waiting.lacks_resources() {
+        return Ok(of_nodes);
+    }
+
+    let events = server.get(&format!("{namespace}/events?limit=100&fieldSelector=reason%3DPreempted")).await?;
+    let Some(preemption) = scheduling::last_preemption(&events, Timestamp::now()) else { return Ok(None) };
+    let pods = server.get(&format!("/api/v1/pods?limit=250&fieldSelector=spec.nodeName%3D{}", preemption.node)).await?;
+    Ok(waiting.of_preemption(&preemption, &pods))
+}
+
+/// The nodes that create no sandboxes.
+pub(super) async fn without_sandbox(server: &ApiServer) -> Result<Vec<Finding>> {
+    let pods = server.get(STARTING_PODS_PATH).await?;
+    let waiting = sandboxes::waiting(&pods, Timestamp::now());
+    // A list of Events makes the API server cache them all.
+    if waiting.is_empty() {
+        return Ok(Vec::new());
+    }
+    Ok(sandboxes::findings(&waiting, &server.get(FAILED_SANDBOXES_PATH).await?, Timestamp::now()))
 }
 
 async fn unresolved_policy(machine: &Machine, server: &ApiServer) -> Result<Option<Finding>> {
@@ -45,12 +91,17 @@ async fn unresolved_policy(machine: &Machine, server: &ApiServer) -> Result<Opti
     Ok(workloads::of_network_policies(&policies, &resolved, Timestamp::now()))
 }
 
-/// The quotas, webhooks and admission policies that deny controllers their pods.
+/// The quotas, webhooks and policies that deny controllers their pods.
 pub(super) async fn denied(server: &ApiServer) -> Result<Vec<Finding>> {
-    let (quotas, policy_bindings, webhooks) =
-        tokio::try_join!(server.get(QUOTAS_PATH), server.get(POLICY_BINDINGS_PATH), extensions::webhooks(server))?;
+    let (quotas, policy_bindings, webhooks, secured_namespaces, limit_ranges) = &tokio::try_join!(
+        server.get_metadata(QUOTAS_PATH),
+        server.get(POLICY_BINDINGS_PATH),
+        extensions::webhooks(server),
+        server.get_metadata(SECURED_NAMESPACES_PATH),
+        server.get_metadata(LIMIT_RANGES_PATH),
+    )?;
     let webhooks = webhooks.iter().map(|webhook| webhook.name.as_str()).collect();
-    let deniers = workloads::Deniers { quotas: &quotas, policy_bindings: &policy_bindings, webhooks };
+    let deniers = workloads::Deniers { quotas, policy_bindings, webhooks, secured_namespaces, limit_ranges };
     // A list of Events makes the API server cache them all.
     if deniers.is_empty() {
         return Ok(Vec::new());

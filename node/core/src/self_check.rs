@@ -4,7 +4,10 @@
 //! A node probes only its neighbors in the ring of pod ranges, and is probed by the same ones: the work does not grow with the
 //! cluster, and a broken node has several witnesses.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use ipnet::IpNet;
 use jiff::Timestamp;
@@ -30,6 +33,8 @@ pub enum Part {
     Forwarding,
     /// What the node itself reaches, its pods do not.
     Firewall,
+    /// The routes to the node's own pods, which the CNI plugin adds only once.
+    PodRoutes,
     /// The path to the pod range of the node with this name.
     Peer(String),
     /// The same, only for packets of the pods' MTU.
@@ -71,6 +76,13 @@ impl Failures {
     }
 }
 
+/// Of the pods' `links`, those that have no route in `table`, which is the text of `/proc/net/route`.
+pub fn links_without_route(mut links: Vec<String>, table: &str) -> Vec<String> {
+    let routed: BTreeSet<&str> = table.lines().filter_map(|route| route.split_whitespace().next()).collect();
+    links.retain(|link| !routed.contains(link.as_str()));
+    links
+}
+
 /// The nodes that the one with the range `own` probes, of `others` with their ranges.
 pub fn neighbors(own: IpNet, others: &[(String, IpNet)]) -> Vec<(String, IpNet)> {
     let mut ring: Vec<_> = others.iter().filter(|(_, range)| range.addr().is_ipv4() == own.addr().is_ipv4()).collect();
@@ -85,6 +97,13 @@ pub fn neighbors(own: IpNet, others: &[(String, IpNet)]) -> Vec<(String, IpNet)>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_link_whose_route_was_deleted_is_found() {
+        let table = "Iface\tDestination\tGateway\neth0\t00000000\t01004D0A\nveth1\t0200F40A\t00000000\n";
+
+        assert_eq!(links_without_route(vec!["veth1".into(), "veth12".into()], table), ["veth12"]);
+    }
 
     fn range(node: u8) -> IpNet {
         format!("10.244.{node}.0/24").parse().unwrap()

@@ -1,4 +1,4 @@
-//! The nodes that make requests with a certificate which is about to expire, or has.
+//! The nodes that make requests with a certificate which is about to expire, has expired, or is revoked.
 //!
 //! Only the server sees which certificate a connection was opened with. A node's files may hold a newer one.
 
@@ -49,9 +49,39 @@ impl ExpiringNodes {
     }
 }
 
+/// By node, its last request, in seconds since the epoch.
+#[derive(Default)]
+pub struct RevokedNodes(Mutex<BTreeMap<String, i64>>);
+
+impl RevokedNodes {
+    pub(super) fn observe(&self, user: &str, now_unix_seconds: i64) {
+        let Some(node) = user.strip_prefix(NODE_PREFIX) else { return };
+        let mut nodes = self.0.lock();
+        if nodes.len() < NODES_MAX || nodes.contains_key(node) {
+            nodes.insert(node.to_owned(), now_unix_seconds);
+        }
+    }
+
+    pub fn current(&self, now_unix_seconds: i64) -> Vec<String> {
+        let mut nodes = self.0.lock();
+        nodes.retain(|_, last| (now_unix_seconds - *last).abs() <= REMEMBERED_SECONDS);
+        nodes.keys().cloned().collect()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_is_listed_while_it_presents_a_revoked_certificate() {
+        let revoked = RevokedNodes::default();
+        revoked.observe("system:node:n1", 1000);
+        revoked.observe("alice", 1000);
+
+        assert_eq!(revoked.current(1010), ["n1"]);
+        assert!(revoked.current(1001 + REMEMBERED_SECONDS).is_empty());
+    }
 
     #[test]
     fn a_node_is_listed_while_it_uses_a_certificate_whose_renewal_is_overdue() {

@@ -31,7 +31,7 @@ use crate::config_file::file_error;
 use crate::egress::Egress;
 use crate::http::{ClientCertificate, Issuer, Peer, Reply};
 use crate::objects::Objects;
-use expiring::ExpiringNodes;
+use expiring::{ExpiringNodes, RevokedNodes};
 use http::{HeaderMap, HeaderName};
 use impersonate::LastModes;
 use issuer_discovery::IssuerDiscovery;
@@ -85,6 +85,7 @@ pub struct Authenticator {
     pub revocations: Revocations,
     /// The nodes that have not renewed the certificate that they use.
     pub expiring_nodes: ExpiringNodes,
+    pub revoked_nodes: RevokedNodes,
     accepts_bootstrap_tokens: bool,
     /// The names and headers of front proxies.
     pub request_header: RequestHeaderFlags,
@@ -124,6 +125,7 @@ impl Authenticator {
             last_modes: LastModes::default(),
             revocations: Revocations::default(),
             expiring_nodes: ExpiringNodes::default(),
+            revoked_nodes: RevokedNodes::default(),
             issuers,
             request_header,
             token_keys,
@@ -186,7 +188,10 @@ impl Authenticator {
         }
 
         match self.client_cas.issuer(certificate) {
-            Issuer::ClientCa if self.revocations.covers(certificate) => Err(unauthorized()),
+            Issuer::ClientCa if self.revocations.covers(certificate) => {
+                self.revoked_nodes.observe(&identity.common_name, now);
+                Err(unauthorized())
+            }
             Issuer::ClientCa if identity.common_name.is_empty() => Ok(None),
             Issuer::ClientCa => Ok(Some(User {
                 name: identity.common_name.clone(),

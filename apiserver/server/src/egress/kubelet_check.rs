@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
+use std::pin::pin;
 use std::time::Duration;
 use xebec_api::{Status, meta};
 
@@ -24,6 +25,7 @@ const PROBES_MAX: usize = 8;
 /// Other nodes that are tried beside them, to tell their fault from this server's.
 const CONTROLS_MAX: usize = 2;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+const SLOW_CONNECTION: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(super) struct FailedKubelets(Mutex<BTreeMap<String, FailedCalls>>);
@@ -46,6 +48,22 @@ impl FailedKubelets {
         if nodes.len() < NODES_MAX || nodes.contains_key(node) {
             nodes.entry(node.to_owned()).or_default().record(error, now);
         }
+    }
+
+    /// Notes a failure to connect. A slow attempt is noted before it ends, since its client may not wait for that.
+    pub(super) async fn attempt<T>(
+        &self,
+        node: &str,
+        connecting: impl Future<Output = Result<T, EgressError>>,
+    ) -> Result<T, EgressError> {
+        let mut connecting = pin!(connecting);
+        if let Ok(result) = tokio::time::timeout(SLOW_CONNECTION, &mut connecting).await {
+            return result.inspect_err(|error| self.record(node, Some(&error.to_string()), Timestamp::now()));
+        }
+
+        let error = format!("no connection within {} s", SLOW_CONNECTION.as_secs());
+        self.record(node, Some(&error), Timestamp::now());
+        connecting.await
     }
 
     fn lasting(&self, now: Timestamp) -> BTreeMap<String, Failures> {
@@ -111,6 +129,18 @@ pub fn refusal(status: http::StatusCode) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn attempts_that_their_clients_give_up_count_as_failures() {
+        let failed = FailedKubelets::default();
+
+        for _ in 0..3 {
+            let attempt = failed.attempt::<()>("n1", std::future::pending());
+            assert!(tokio::time::timeout(2 * SLOW_CONNECTION, attempt).await.is_err());
+        }
+
+        assert!(failed.lasting(Timestamp::now()).contains_key("n1"));
+    }
 
     #[test]
     fn forgotten_failures_make_room_for_new_ones() {

@@ -99,8 +99,8 @@ impl Egress {
         let found = found.ok_or_else(|| Status::not_found(&GroupResource::new("", "nodes"), node))?;
         let endpoint = kubelet_endpoint(&found, &self.kubelet_address_types)?;
         let tls = Tls::new(Arc::clone(&self.kubelet_tls), &endpoint.host);
-        let connection = async { dial(&endpoint).await?.secure(&tls).await }.await;
-        let connection = connection.inspect_err(|error| self.record_kubelet_failure(node, error))?;
+        let connecting = async { dial(&endpoint).await?.secure(&tls).await };
+        let connection = self.failed_kubelets.attempt(node, connecting).await?;
 
         // A node writes its own addresses. It must not turn the client's permissions on it into access to another server.
         let subject = connection.peer_certificate().and_then(|der| Identity::from_der(der).ok());

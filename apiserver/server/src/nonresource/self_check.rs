@@ -62,6 +62,7 @@ impl SelfCheck {
             "failingConversions": failing_conversions(app, &resources, now),
             "failingWebhooks": app.pipeline.admission.failing_webhooks(now),
             "expiringNodes": app.authenticator.expiring_nodes.current(now.as_second()),
+            "revokedNodes": app.authenticator.revoked_nodes.current(now.as_second()),
         });
         Ok(json_reply(StatusCode::OK, &document))
     }

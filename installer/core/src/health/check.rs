@@ -26,7 +26,7 @@ pub enum Check {
     ControlLoops,
     /// The certificate that each node uses has time left.
     NodeCertificates,
-    /// Each node reports, and is ready.
+    /// Each node reports, is ready, and is under no pressure.
     Nodes,
     /// Each API server can call the kubelets of ready nodes.
     Kubelets,
@@ -38,12 +38,18 @@ pub enum Check {
     NetworkPolicies,
     /// Each node's DNS answers.
     Dns,
-    /// Each webhook can be called, and neither one nor an admission policy denies a controller its pods.
+    /// Each node creates the sandboxes of its pods.
+    PodSandboxes,
+    /// Each webhook can be called, and none denies a controller its pods. Nor does an admission policy or Pod Security.
     Webhooks,
     /// Each aggregated API is available.
     AggregatedApis,
-    /// No quota denies a controller its pods.
+    /// No quota or LimitRange denies a controller its pods.
     Quotas,
+    /// No pod waits because of a cordon, a preemption or a node's lost label.
+    Scheduling,
+    /// Nothing holds up the deletion of a namespace.
+    Namespaces,
     /// The store and the masters' memory have room for every namespace to grow.
     Space,
     /// The masters' certificates and CAs have time left.
@@ -59,7 +65,7 @@ pub enum Check {
 }
 
 impl Check {
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 28] = [
         Self::Masters,
         Self::StoreWrites,
         Self::StoredObjects,
@@ -76,9 +82,12 @@ impl Check {
         Self::ServiceRules,
         Self::NetworkPolicies,
         Self::Dns,
+        Self::PodSandboxes,
         Self::Webhooks,
         Self::AggregatedApis,
         Self::Quotas,
+        Self::Scheduling,
+        Self::Namespaces,
         Self::Space,
         Self::Certificates,
         Self::Backups,
@@ -106,9 +115,12 @@ impl Check {
             Self::ServiceRules => "service-rules",
             Self::NetworkPolicies => "network-policies",
             Self::Dns => "dns",
+            Self::PodSandboxes => "pod-sandboxes",
             Self::Webhooks => "webhooks",
             Self::AggregatedApis => "aggregated-apis",
             Self::Quotas => "quotas",
+            Self::Scheduling => "scheduling",
+            Self::Namespaces => "namespaces",
             Self::Space => "space",
             Self::Certificates => "certificates",
             Self::Backups => "backups",
@@ -118,9 +130,10 @@ impl Check {
         }
     }
 
-    /// Whether a change is stopped for it. Masters differ during every change, and restarts keep disks and CPUs busy.
+    /// Whether a change is stopped for it. Masters differ during every change, restarts keep disks and CPUs busy, and an upgrade
+    /// cordons nodes.
     pub(super) fn judges_changes(self) -> bool {
-        !matches!(self, Self::Configuration | Self::Hardware | Self::Redundancy)
+        !matches!(self, Self::Configuration | Self::Hardware | Self::Redundancy | Self::Scheduling)
     }
 }
 

@@ -30,9 +30,9 @@ pub struct Finding {
     /// What is wrong, and what to do.
     pub message: String,
     pub consequences: Vec<Finding>,
-    /// The nodes on which the subject's pods run.
+    /// What the subject needs: the nodes on which its pods run, or the aggregated APIs that a namespace waits for.
     #[serde(skip)]
-    pub(crate) hosts: Vec<String>,
+    pub(crate) needs: Vec<String>,
     /// Whether the subject rejects writes of Leases, without which no node or leader seems to work.
     #[serde(skip)]
     pub(crate) blocks_leases: bool,
@@ -47,7 +47,7 @@ impl Finding {
             since: None,
             message: message.into(),
             consequences: Vec::new(),
-            hosts: Vec::new(),
+            needs: Vec::new(),
             blocks_leases: false,
         }
     }
@@ -83,7 +83,7 @@ impl Finding {
         let is_failure = self.severity == Severity::Failure;
         let is_of_cluster = self.subjects.is_empty();
         let has_same_subjects = other.is_only_of(&self.subjects);
-        let has_its_pods = is_subset(&other.hosts, &self.subjects);
+        let is_needed = is_subset(&other.needs, &self.subjects);
         // Both are seen by writes of Leases that have stopped.
         let is_general_silence = matches!(other.check, ControlLoops | Nodes) && other.severity == Severity::Failure;
 
@@ -100,7 +100,9 @@ impl Finding {
             (StoredObjects, WatchCaches) | (NodeCertificates, Nodes) => has_same_subjects,
             (NodeAccess, Nodes | ServiceRules | NetworkPolicies) => true,
             (ControlLoopAccess, ControlLoops | NetworkPolicies) => true,
-            (Nodes | Kubelets | PodNetwork, Webhooks | AggregatedApis) => has_its_pods,
+            (Nodes | Kubelets | PodNetwork, Webhooks | AggregatedApis) => is_needed,
+            (AggregatedApis, Namespaces) => is_needed,
+            (Nodes, PodSandboxes) => has_same_subjects,
             (Webhooks, _) => self.blocks_leases && is_general_silence,
             _ => false,
         }

@@ -101,7 +101,7 @@ mod tests {
     }
 
     fn webhook_on(node: &str) -> Finding {
-        Finding { hosts: vec![node.into()], ..Finding::warning(Webhooks, "webhook").of("w") }
+        Finding { needs: vec![node.into()], ..Finding::warning(Webhooks, "webhook").of("w") }
     }
 
     #[test]

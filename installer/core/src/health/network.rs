@@ -41,6 +41,7 @@ pub enum Part {
     Dns,
     Forwarding,
     Firewall,
+    PodRoutes,
     /// The path to the pods of this node.
     Peer(String),
     /// The same, only for packets of the pods' MTU.
@@ -91,6 +92,12 @@ fn of_own_part(node: &str, Failure { part, since, error }: &Failure) -> Option<F
             Check::PodNetwork,
             "drops the packets of its pods",
             "look for the rule with `nft list ruleset` there, and see \"Firewalls\" on the networking page",
+        ),
+        Part::PodRoutes => (
+            Check::PodNetwork,
+            "has lost the routes to its own pods",
+            "keep its network manager from deleting routes, as with ManageForeignRoutes=no for systemd-networkd. Then delete those pods, \
+             or reboot the node",
         ),
         Part::Peer(_) | Part::LargePackets(_) => return None,
     };

@@ -30,6 +30,7 @@ pub struct SelfCheck {
     pub incomplete_roles: Vec<String>,
     /// By node, when the certificate that it uses expires, in seconds since the epoch.
     pub expiring_nodes: BTreeMap<String, i64>,
+    pub revoked_nodes: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -118,6 +119,7 @@ pub fn findings(servers: &Servers, now: Timestamp) -> Vec<Finding> {
     findings.extend(failed_calls::of_conversions(servers));
     findings.extend(space::finding(servers));
     findings.extend(expiring_nodes(servers, now));
+    findings.extend(revoked_nodes(servers));
     findings.extend(outdated(servers));
     findings
 }
@@ -201,6 +203,21 @@ fn expiring_nodes(servers: &Servers, now: Timestamp) -> Vec<Finding> {
     })
 }
 
+fn revoked_nodes(servers: &Servers) -> Vec<Finding> {
+    let nodes: BTreeSet<_> = servers.values().flat_map(|server| &server.self_check.revoked_nodes).collect();
+
+    let finding = |node: &String| {
+        let message = format!(
+            "The node {} is refused, since its certificate is revoked: turn it off if it is retired, or else run `xebec join` there again.",
+            printable(node)
+        );
+        Finding::warning(Check::NodeCertificates, message).of(node)
+    };
+    bounded(nodes.into_iter().map(finding).collect(), |rest| {
+        format!("{rest} more nodes use a revoked certificate: run `xebec certs revoked`.")
+    })
+}
+
 /// Masters of release 0.3 that run beside others at a later version.
 fn outdated(servers: &Servers) -> Vec<Finding> {
     let of_cluster = |server: &'_ Server| match &server.kubernetes {
@@ -277,6 +294,11 @@ mod tests {
                 with_self_check(json!({"incompleteRoles": ["clusterrolebindings/system:kube-scheduler"]})),
                 Check::ControlLoopAccess,
                 "The scheduler or a controller lacks permissions, since clusterrolebindings/system:kube-scheduler",
+            ),
+            (
+                with_self_check(json!({"revokedNodes": ["n1"]})),
+                Check::NodeCertificates,
+                "The node n1 is refused, since its certificate is revoked",
             ),
             (
                 Server { rejects_token: true, ..base() },

@@ -10,13 +10,12 @@ use serde_json::Value;
 use super::{
     Check, Finding,
     finding::{bounded, printable},
+    objects::{is_plain_name, recent_events, text, time},
 };
 use crate::{extensions::items, names::listed};
 
 /// Time in which a new object has been looked at, also behind a backlog or a failover.
 const FIRST_LOOK_MAX: SignedDuration = SignedDuration::from_secs(60);
-/// A controller retries a denied pod at least this often, so an older Event is of a denial that has ended.
-const RETRY_MAX: SignedDuration = SignedDuration::from_secs(20 * 60);
 
 /// The creation of a pod that admission has denied to a controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +32,8 @@ enum Denier {
     Quota { namespace: String, name: String },
     Webhook(String),
     Policy(String),
+    PodSecurity { namespace: String },
+    LimitRange { namespace: String },
 }
 
 /// What can deny pods, as far as it still exists.
@@ -42,11 +43,16 @@ pub struct Deniers<'a> {
     /// A list of ValidatingAdmissionPolicyBindings.
     pub policy_bindings: &'a Value,
     pub webhooks: Vec<&'a str>,
+    /// A list of the namespaces that enforce a Pod Security Standard.
+    pub secured_namespaces: &'a Value,
+    /// A list of LimitRanges.
+    pub limit_ranges: &'a Value,
 }
 
 impl Deniers<'_> {
     pub fn is_empty(&self) -> bool {
-        self.webhooks.is_empty() && items(self.quotas).chain(items(self.policy_bindings)).next().is_none()
+        let lists = [self.quotas, self.policy_bindings, self.secured_namespaces, self.limit_ranges];
+        self.webhooks.is_empty() && lists.into_iter().flat_map(items).next().is_none()
     }
 
     fn contains(&self, denier: &Denier) -> bool {
@@ -55,16 +61,14 @@ impl Deniers<'_> {
             Denier::Policy(name) => items(self.policy_bindings).any(|binding| binding["spec"]["policyName"] == *name),
             Denier::Quota { namespace, name } => items(self.quotas)
                 .any(|quota| quota["metadata"]["namespace"] == *namespace && quota["metadata"]["name"] == *name),
+            Denier::PodSecurity { namespace } => {
+                items(self.secured_namespaces).any(|secured| secured["metadata"]["name"] == *namespace)
+            }
+            Denier::LimitRange { namespace } => {
+                items(self.limit_ranges).any(|range| range["metadata"]["namespace"] == *namespace)
+            }
         }
     }
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
-fn time(value: &Value) -> Option<Timestamp> {
-    value.as_str()?.parse().ok()
 }
 
 /// For a list of pods without a node. The scheduler gives each that it has tried the condition `PodScheduled`.
@@ -121,11 +125,7 @@ fn longest_waiting<'a>(objects: impl Iterator<Item = &'a Value>, now: Timestamp)
 /// From a list of Events with the reason `FailedCreate`: for each owner the latest, if that is a recent denial by one of the
 /// `deniers`.
 pub fn denials(events: &Value, deniers: &Deniers<'_>, now: Timestamp) -> Vec<Denial> {
-    let last = |event: &Value| time(&event["lastTimestamp"]).or_else(|| time(&event["eventTime"]));
-    let mut recent: Vec<_> =
-        items(events).filter(|event| last(event).is_some_and(|last| now.duration_since(last) < RETRY_MAX)).collect();
-    recent.sort_by_key(|event| last(event));
-
+    let recent = recent_events(events, now);
     let by_owner: BTreeMap<_, _> = recent.into_iter().filter_map(|event| Some((owner_path(event)?, event))).collect();
     by_owner
         .into_iter()
@@ -147,9 +147,7 @@ fn owner_path(event: &Value) -> Option<String> {
 
     let namespace = text(&event["metadata"]["namespace"]);
     let name = text(&owner["name"]);
-    let is_plain = name.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte));
-    is_plain.then(|| format!("/apis/{group}/v1/namespaces/{namespace}/{plural}/{name}"))
+    is_plain_name(name).then(|| format!("/apis/{group}/v1/namespaces/{namespace}/{plural}/{name}"))
 }
 
 /// The texts are Kubernetes' own, and an Event has nothing else of the denial.
@@ -164,6 +162,10 @@ fn denial(owner_path: String, event: &Value) -> Option<Denial> {
         Denier::Webhook(webhook)
     } else if let Some(policy) = between("ValidatingAdmissionPolicy '", "'") {
         Denier::Policy(policy)
+    } else if message.contains("violates PodSecurity") {
+        Denier::PodSecurity { namespace }
+    } else if [" usage per ", " limit to request ratio per "].iter().any(|words| message.contains(words)) {
+        Denier::LimitRange { namespace }
     } else {
         Denier::Quota { namespace, name: between("exceeded quota: ", ",").or_else(|| between("failed quota: ", ":"))? }
     };
@@ -185,7 +187,7 @@ pub fn lacks_pods(owner: &Value) -> bool {
     }
 }
 
-/// One finding for each quota, webhook and policy.
+/// One finding for each that denies.
 pub fn of_denials(denials: &[Denial]) -> Vec<Finding> {
     let mut by_denier = BTreeMap::<&Denier, Vec<&Denial>>::new();
     for denial in denials {
@@ -215,11 +217,23 @@ pub fn of_denials(denials: &[Denial]) -> Vec<Finding> {
                 let message = format!("{policy} denies the pods of {owners}: for its reason, {events}.");
                 Finding::warning(Check::Webhooks, message).of(name)
             }
+            Denier::PodSecurity { namespace } => {
+                let label = format!("the label pod-security.kubernetes.io/enforce of the namespace {namespace}");
+                let message = format!("PodSecurity denies the pods of {owners}, by {label}: for its reason, {events}.");
+                Finding::warning(Check::Webhooks, message).of(namespace)
+            }
+            Denier::LimitRange { namespace } => {
+                let message = format!(
+                    "A LimitRange in {namespace} denies the pods of {owners}: run `kubectl -n {namespace} describe limitrange`."
+                );
+                Finding::warning(Check::Quotas, message).of(namespace)
+            }
         }
     };
 
-    let (quotas, mut findings): (Vec<_>, Vec<_>) =
+    let (quotas, others): (Vec<_>, Vec<_>) =
         by_denier.into_iter().map(finding).partition(|finding| finding.check == Check::Quotas);
+    let mut findings = bounded(others, |rest| format!("{rest} more webhooks and policies deny pods."));
     findings.extend(bounded(quotas, |rest| format!("{rest} more quotas deny pods: run `kubectl get quota -A`.")));
     findings
 }
@@ -249,7 +263,13 @@ mod tests {
     fn denied(events: Value) -> Vec<String> {
         let quotas = json!({"items": [{"metadata": {"namespace": "shop", "name": "q"}}]});
         let policy_bindings = &json!({"items": [{"spec": {"policyName": "owner"}}]});
-        let deniers = Deniers { quotas: &quotas, policy_bindings, webhooks: vec!["policy.example.com"] };
+        let deniers = Deniers {
+            quotas: &quotas,
+            policy_bindings,
+            webhooks: vec!["policy.example.com"],
+            secured_namespaces: &json!({"items": [{"metadata": {"name": "shop"}}]}),
+            limit_ranges: &quotas,
+        };
         let denials = denials(&json!({"items": events}), &deniers, NOW);
         of_denials(&denials).into_iter().map(|finding| finding.message.split(':').next().unwrap().to_owned()).collect()
     }
@@ -310,6 +330,20 @@ mod tests {
         assert_eq!(
             denied(json!([event("a", 5, &by("owner")), event("b", 5, &by("unbound"))])),
             ["The ValidatingAdmissionPolicy owner denies the pods of ReplicaSet shop/a"]
+        );
+    }
+
+    #[test]
+    fn pod_security_and_a_limit_range_are_named_with_their_namespace() {
+        let insecure = "pods \"a\" is forbidden: violates PodSecurity \"restricted:latest\": runAsNonRoot != true";
+        let large = "pods \"b\" is forbidden: maximum memory usage per Container is 1Gi, but limit is 2Gi";
+
+        assert_eq!(
+            denied(json!([event("a", 5, insecure), event("b", 5, large)])),
+            [
+                "PodSecurity denies the pods of ReplicaSet shop/a, by the label pod-security.kubernetes.io/enforce of the namespace shop",
+                "A LimitRange in shop denies the pods of ReplicaSet shop/b"
+            ]
         );
     }
 

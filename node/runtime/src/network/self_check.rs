@@ -17,6 +17,7 @@ use kube::{
     Api, ResourceExt as _,
     api::{Patch, PatchParams},
 };
+use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use serde_json::json;
 use tokio::{task::spawn_blocking, time::Instant};
 use xebec_api::typed::pod_cidr;
@@ -24,7 +25,7 @@ use xebec_client::{Cache, ObjectKey, error_text::with_causes, jitter};
 use xebec_node_core::{
     dns_rules::LISTEN_PORT,
     pod_network::Mode,
-    self_check::{ANNOTATION, Failures, Part, Report, neighbors},
+    self_check::{ANNOTATION, Failures, Part, Report, links_without_route, neighbors},
 };
 
 use super::{Network, probe, probe_sandbox::ProbeSandbox};
@@ -56,7 +57,7 @@ impl SelfCheck {
             let peers = if self.routes_pods() { self.peers() } else { Vec::new() };
             let (of_dns, of_peers) = tokio::join!(self.dns_error(), self.peer_errors(&peers));
             let mut errors = self.rule_errors();
-            errors.extend(of_dns.into_iter().chain(of_peers));
+            errors.extend(of_dns.into_iter().chain(of_peers).chain(self.pod_route_error()));
 
             let servers = self.reached_servers(&peers, &errors);
             errors.extend(self.firewall_error(&mut sandbox, &servers).await);
@@ -103,6 +104,23 @@ impl SelfCheck {
             }
         }
         errors
+    }
+
+    /// `ptp` gives the host's end of each pod's link the first address of the range.
+    fn pod_route_error(&self) -> Option<(Part, String)> {
+        let range = self.own_ranges().into_iter().find(|range| self.routes_pods() && range.addr().is_ipv4())?;
+        let gateway = range.hosts().next()?;
+
+        let has_gateway = |entry: &InterfaceAddress| {
+            entry.address.is_some_and(|address| address.as_sockaddr_in().is_some_and(|own| own.ip() == gateway))
+        };
+        let links: Vec<_> = getifaddrs().ok()?.filter(has_gateway).map(|entry| entry.interface_name).collect();
+        if links.is_empty() {
+            return None;
+        }
+
+        let lost = links_without_route(links, &fs::read_to_string("/proc/net/route").ok()?);
+        (!lost.is_empty()).then(|| (Part::PodRoutes, format!("no route through {}", lost.join(", "))))
     }
 
     async fn dns_error(&self) -> Option<(Part, String)> {
