@@ -181,11 +181,11 @@ groups:
         for: 3m
         annotations:
           summary: "This does not hold: each node's DNS answers. Run `xebec status`."
-      - alert: XebecHealthPodSandboxes
-        expr: max by (severity) (xebec_health_findings{check="pod-sandboxes"}) > 0
+      - alert: XebecHealthPodStarts
+        expr: max by (severity) (xebec_health_findings{check="pod-starts"}) > 0
         for: 3m
         annotations:
-          summary: "This does not hold: each node creates the sandboxes of its pods. Run `xebec status`."
+          summary: "This does not hold: each node starts its pods. Run `xebec status`."
       - alert: XebecHealthWebhooks
         expr: max by (severity) (xebec_health_findings{check="webhooks"}) > 0
         for: 3m

@@ -1,6 +1,8 @@
 //! Changes of the configuration with which a master is healthy, and its cluster is not. No trial on one master would show that, so
 //! `xebec config apply` refuses them beforehand, and says how to reach the same end safely.
 
+use std::time::Duration;
+
 use crate::{args, plan::Refusal};
 
 const ISSUER_FLAG: &str = "service-account-issuer";
@@ -30,17 +32,27 @@ const FIXED_OF_APISERVER: [(&str, &str, &str); 2] = [
     ),
 ];
 
+/// Below these, the cluster passes its trial, and fails at the first large object, burst or busy moment.
+const REQUEST_BYTES_MIN: f64 = 1_048_576.0;
+const QUERIES_PER_SECOND_MIN: f64 = 1.0;
+const TIMEOUT_MIN: Duration = Duration::from_secs(5);
+/// A node that is off for longer than its certificate lasts must join again.
+const SIGNING_DURATION_MIN: Duration = Duration::from_secs(600);
+
 /// The entries of one configuration.
 #[derive(Clone, Copy)]
 pub struct Flags<'a> {
     pub apiserver: &'a [String],
     pub store: &'a [String],
+    pub scheduler: &'a [String],
+    pub controllers: &'a [String],
 }
 
 /// What the cluster has that a change could harm.
 #[derive(Clone, Copy, Default)]
 pub struct Cluster {
     pub has_nodes: bool,
+    pub has_several_masters: bool,
     pub store_bytes: u64,
 }
 
@@ -54,7 +66,76 @@ pub fn check(before: Flags<'_>, after: Flags<'_>, cluster: Cluster) -> Result<()
     check_issuers(before.apiserver, after.apiserver)?;
     check_audiences(before.apiserver, after.apiserver)?;
     check_authorizers(before.apiserver, after.apiserver, cluster)?;
+    check_election(before.scheduler, after.scheduler, cluster)?;
+    check_election(before.controllers, after.controllers, cluster)?;
+    check_minimums(before, after)?;
     check_quota(before.store, after.store, cluster)
+}
+
+fn check_election(before: &[String], after: &[String], cluster: Cluster) -> Result<(), Refusal> {
+    if !cluster.has_several_masters {
+        return Ok(());
+    }
+
+    let [was_off, is_off] = [before, after].map(|entries| args::value(entries, "leader-elect") == Some("false"));
+    if is_off && !was_off {
+        return Err(Refusal::new("with leader-elect=false, all masters would act at once", "keep the election"));
+    }
+
+    let [old_name, new_name] = [before, after].map(|entries| args::value(entries, "leader-elect-resource-name"));
+    if old_name != new_name {
+        return Err(Refusal::new(
+            "with another leader-elect-resource-name, two leaders would act during the change",
+            "stop all masters, edit each one's file, and start them",
+        ));
+    }
+    Ok(())
+}
+
+fn check_minimums(before: Flags<'_>, after: Flags<'_>) -> Result<(), Refusal> {
+    let numbers = [
+        (before.store, after.store, "max-request-bytes", REQUEST_BYTES_MIN, "large objects could not be written"),
+        (before.scheduler, after.scheduler, "kube-api-qps", QUERIES_PER_SECOND_MIN, "pods would wait for minutes"),
+        (before.controllers, after.controllers, "kube-api-qps", QUERIES_PER_SECOND_MIN, "rollouts would stall"),
+    ];
+    for (before, after, flag, least, effect) in numbers {
+        // 0 stands for the default, or for no limit.
+        let is_low = |value: f64| value > 0.0 && value < least;
+        if changed(before, after, flag).and_then(|value| value.parse().ok()).is_some_and(is_low) {
+            return Err(Refusal::new(format!("with this {flag}, {effect}"), format!("set it to at least {least}")));
+        }
+    }
+
+    let durations = [
+        (before.apiserver, after.apiserver, "request-timeout", TIMEOUT_MIN, "requests would fail at each failover"),
+        (
+            before.controllers,
+            after.controllers,
+            "node-monitor-grace-period",
+            TIMEOUT_MIN,
+            "healthy nodes would count as lost",
+        ),
+        (
+            before.controllers,
+            after.controllers,
+            "cluster-signing-duration",
+            SIGNING_DURATION_MIN,
+            "a node that reboots would be locked out",
+        ),
+    ];
+    for (before, after, flag, least, effect) in durations {
+        let value = changed(before, after, flag).and_then(|value| xebec_duration::parse_or_seconds(value).ok());
+        if value.is_some_and(|value| !value.is_zero() && value < least) {
+            let remedy = format!("set it to at least {}s", least.as_secs());
+            return Err(Refusal::new(format!("with this {flag}, {effect}"), remedy));
+        }
+    }
+    Ok(())
+}
+
+/// The new value of a flag, unless it is the old one.
+fn changed<'a>(before: &[String], after: &'a [String], flag: &str) -> Option<&'a str> {
+    args::value(after, flag).filter(|value| args::value(before, flag) != Some(value))
 }
 
 /// The values of a flag that may be repeated, or be a list.
@@ -153,13 +234,36 @@ mod tests {
         testing::assert_refused,
     };
 
-    const CLUSTER: Cluster = Cluster { has_nodes: true, store_bytes: 1_000_000 };
+    const CLUSTER: Cluster = Cluster { has_nodes: true, has_several_masters: true, store_bytes: 1_000_000 };
 
-    /// Each side's entries are separated by spaces, and count for both components.
+    /// Each side's entries are separated by spaces, and count for all components.
     fn change(before: &str, after: &str, cluster: Cluster) -> Result<(), Refusal> {
         let [before, after] =
             [before, after].map(|text| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>());
-        check(Flags { apiserver: &before, store: &before }, Flags { apiserver: &after, store: &after }, cluster)
+        let [before, after] =
+            [&before, &after].map(|all| Flags { apiserver: all, store: all, scheduler: all, controllers: all });
+        check(before, after, cluster)
+    }
+
+    #[test]
+    fn a_value_in_the_wrong_unit_is_refused_unless_it_is_already_there() {
+        for low in
+            ["max-request-bytes=1536", "kube-api-qps=0.01", "request-timeout=60ms", "node-monitor-grace-period=1s"]
+        {
+            assert_refused(change("", low, CLUSTER), "set it to at least");
+            change(low, low, CLUSTER).unwrap();
+            change(low, "", CLUSTER).unwrap();
+        }
+        change("", "kube-api-qps=0 request-timeout=5s max-request-bytes=1048576", CLUSTER).unwrap();
+    }
+
+    #[test]
+    fn several_masters_keep_their_election() {
+        assert_refused(change("", "leader-elect=false", CLUSTER), "would act at once");
+        assert_refused(change("", "leader-elect-resource-name=a", CLUSTER), "two leaders");
+
+        change("leader-elect=false", "", CLUSTER).unwrap();
+        change("", "leader-elect=false", Cluster { has_several_masters: false, ..CLUSTER }).unwrap();
     }
 
     #[test]
@@ -194,9 +298,9 @@ mod tests {
 
     #[test]
     fn what_is_refused_here_has_that_class() {
-        let of_store = FIXED_OF_STORE.map(|(flag, ..)| flag).into_iter().chain([QUOTA_FLAG]);
+        let of_store = FIXED_OF_STORE.map(|(flag, ..)| flag).into_iter().chain([QUOTA_FLAG, "max-request-bytes"]);
         let of_apiserver = FIXED_OF_APISERVER.map(|(flag, ..)| flag).into_iter();
-        let of_apiserver = of_apiserver.chain([ISSUER_FLAG, AUDIENCES_FLAG, AUTHORIZATION_FLAG]);
+        let of_apiserver = of_apiserver.chain([ISSUER_FLAG, AUDIENCES_FLAG, AUTHORIZATION_FLAG, "request-timeout"]);
 
         for flag in of_store.map(|flag| ("store", flag)).chain(of_apiserver.map(|flag| ("apiserver", flag))) {
             let setting = setting_classes::all().find(|setting| setting.flag() == Some(flag)).unwrap();

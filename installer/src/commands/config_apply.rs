@@ -77,13 +77,20 @@ pub(super) async fn apply(machine: &Machine, flags: RolloutFlags, check_args: Ch
 }
 
 fn flags_of(machine: &Machine) -> harmful_settings::Flags<'_> {
-    harmful_settings::Flags { apiserver: &machine.config.args.apiserver, store: &machine.config.args.store }
+    let args = &machine.config.args;
+    harmful_settings::Flags {
+        apiserver: &args.apiserver,
+        store: &args.store,
+        scheduler: &args.scheduler,
+        controllers: &args.controllers,
+    }
 }
 
 /// From the store, since the change may be the repair of the API server.
 async fn exposure(machine: &Machine) -> Result<harmful_settings::Cluster> {
     let store = StoreClient::local(machine)?;
     Ok(harmful_settings::Cluster {
+        has_several_masters: survey::last_known_members(machine).len() > 1,
         has_nodes: store.has_prefix(&machine.registry_key("minions/")).await?,
         store_bytes: store.status().await?.db_size_in_use.try_into()?,
     })

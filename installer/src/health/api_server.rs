@@ -35,6 +35,11 @@ impl ApiServer {
         self.send(Request::post(path).header(CONTENT_TYPE, "application/json").body(serde_json::to_vec(body)?)?).await
     }
 
+    /// Succeeds if there is no such object, too.
+    pub async fn delete(&self, path: &str) -> Result<()> {
+        self.send(Request::delete(path).body(Vec::new())?).await.map(drop)
+    }
+
     /// The name of any Node.
     pub async fn some_node(&self) -> Result<Option<String>> {
         let nodes = self.get("/api/v1/nodes?limit=1").await?;

@@ -103,7 +103,7 @@ struct ClusterReads {
     nodes: Result<Vec<Finding>>,
     extensions: Result<Extensions>,
     denied: Result<Vec<Finding>>,
-    without_sandbox: Result<Vec<Finding>>,
+    unstarted: Result<Vec<Finding>>,
 }
 
 /// The list as it is now.
@@ -282,15 +282,15 @@ impl Evidence {
         let extensions = self.read("Webhooks and aggregated APIs", EXTENSION_CHECKS, reads.extensions);
         let of_extensions = extensions.map(|extensions| extensions.findings(servers));
         let of_denials = self.read("Quotas", &[Check::Quotas], reads.denied);
-        let of_sandboxes = self.read("The pods that start", &[Check::PodSandboxes], reads.without_sandbox);
+        let of_starts = self.read("The pods that start", &[Check::PodStarts], reads.unstarted);
 
         self.findings
-            .extend([of_loops, of_nodes, of_extensions, of_denials, of_sandboxes].into_iter().flatten().flatten());
+            .extend([of_loops, of_nodes, of_extensions, of_denials, of_starts].into_iter().flatten().flatten());
     }
 }
 
 fn cluster_checks() -> Vec<Check> {
-    [OBJECT_CHECKS, &[Check::Quotas, Check::PodSandboxes], NODE_CHECKS, EXTENSION_CHECKS].concat()
+    [OBJECT_CHECKS, &[Check::Quotas, Check::PodStarts], NODE_CHECKS, EXTENSION_CHECKS].concat()
 }
 
 async fn read_store(machine: &Machine, address: IpAddr) -> Result<(BTreeMap<String, Report>, Option<Record>)> {
@@ -312,16 +312,16 @@ async fn read_cluster(machine: &Machine, members: &[&Member], deadline: Deadline
 
     let server = &ApiServer::at(machine, address).await?;
     let reconciles = async || check_reconciling_at(machine, address, members).await;
-    let (control_plane, reconciling, unattended, nodes, extensions, denied, without_sandbox) = tokio::join!(
+    let (control_plane, reconciling, unattended, nodes, extensions, denied, unstarted) = tokio::join!(
         deadline.limit(ControlPlane::read(machine, address)),
         deadline.limit(retry(FAILOVER_MAX, reconciles)),
         deadline.limit(workloads::unattended(machine, server)),
         deadline.limit(nodes::findings(&server.client)),
         deadline.limit(Extensions::read(server)),
         deadline.limit(workloads::denied(server)),
-        deadline.limit(workloads::without_sandbox(server)),
+        deadline.limit(workloads::unstarted(server)),
     );
-    Ok(ClusterReads { control_plane, reconciling, unattended, nodes, extensions, denied, without_sandbox })
+    Ok(ClusterReads { control_plane, reconciling, unattended, nodes, extensions, denied, unstarted })
 }
 
 /// The `ready` server may have a wrong clock, so the word of any other counts too.

@@ -53,15 +53,16 @@ impl<'a> Guard<'a> {
 
         let say =
             |finding: &Finding| errln!("waiting, for up to {} s, for this to pass: {finding}", WORSE_MAX.as_secs());
-        let after = require_no_worse(self.machine, Comparison { before: &before, excused: &[] }, say).await;
+        let examine = || examine(self.machine);
+        let after = require_no_worse(examine, Comparison { before: &before, excused: &[] }, say).await;
         self.before = Some(after.map_err(|worse| anyhow!("stopped: {worse}.\nnote: {}", self.way_back))?);
         Ok(())
     }
 }
 
 /// Returns the first list that is no worse. `on_wait` is told once what is waited for.
-pub async fn require_no_worse(
-    machine: &Machine,
+pub async fn require_no_worse<List: Future<Output = Health>>(
+    examine: impl Fn() -> List,
     comparison: Comparison<'_>,
     on_wait: impl FnOnce(&Finding),
 ) -> Result<Health> {
@@ -69,7 +70,7 @@ pub async fn require_no_worse(
     let first = Instant::now();
     loop {
         let waited = first.elapsed();
-        let after = examine(machine).await;
+        let after = examine().await;
 
         match comparison.judge(&after, waited) {
             Verdict::Pass => return Ok(after),

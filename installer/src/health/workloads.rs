@@ -5,7 +5,7 @@ use futures::future::try_join_all;
 use jiff::Timestamp;
 use xebec_api::typed::network_policy;
 use xebec_installer_core::health::{
-    Finding, namespaces, sandboxes,
+    Finding, LINES_MAX, namespaces, pod_starts,
     scheduling::{self, Surroundings, Waiting},
     workloads,
 };
@@ -66,15 +66,21 @@ async fn unschedulable(server: &ApiServer, waiting: &Waiting<'_>) -> Result<Opti
     Ok(waiting.of_preemption(&preemption, &pods))
 }
 
-/// The nodes that create no sandboxes.
-pub(super) async fn without_sandbox(server: &ApiServer) -> Result<Vec<Finding>> {
+/// The nodes that do not start their pods.
+pub(super) async fn unstarted(server: &ApiServer) -> Result<Vec<Finding>> {
     let pods = server.get(STARTING_PODS_PATH).await?;
-    let waiting = sandboxes::waiting(&pods, Timestamp::now());
+
+    let pulls = pod_starts::failed_pulls(&pods);
+    let paths: Vec<_> = pulls.iter().take(LINES_MAX).map(|pull| format!("/api/v1/nodes/{}", pull.node)).collect();
+    let nodes = try_join_all(paths.iter().map(|path| server.get(path))).await?;
+    let mut findings: Vec<_> = pulls.iter().zip(nodes).filter_map(|(pull, node)| pull.finding(&node)).collect();
+
+    let waiting = pod_starts::waiting(&pods, Timestamp::now());
     // A list of Events makes the API server cache them all.
-    if waiting.is_empty() {
-        return Ok(Vec::new());
+    if !waiting.is_empty() {
+        findings.extend(pod_starts::findings(&waiting, &server.get(FAILED_SANDBOXES_PATH).await?, Timestamp::now()));
     }
-    Ok(sandboxes::findings(&waiting, &server.get(FAILED_SANDBOXES_PATH).await?, Timestamp::now()))
+    Ok(findings)
 }
 
 async fn unresolved_policy(machine: &Machine, server: &ApiServer) -> Result<Option<Finding>> {

@@ -32,7 +32,7 @@ use xebec_installer_core::{
 };
 use xebec_machine::supervision;
 
-use super::{State, config_watch};
+use super::{State, config_watch, takeover};
 use crate::{
     health,
     machine::{
@@ -119,7 +119,7 @@ async fn judge_trial(state: &State) -> Result<()> {
             check_healthy(&state.machine).await
         });
         let passed = match judged.await {
-            Ok(()) => compare_with_before(&state.machine).await,
+            Ok(()) => compare_with_before(state).await,
             Err(error) => Err(error.context(format!("it was not healthy within {} s", TRIAL_MAX.as_secs()))),
         };
         if let Err(error) = passed
@@ -137,15 +137,22 @@ async fn judge_trial(state: &State) -> Result<()> {
 }
 
 /// Another master's failure is excused: this one's configuration is not its cause, and a restart beside it could cost the quorum.
-async fn compare_with_before(machine: &Machine) -> Result<()> {
+async fn compare_with_before(State { machine, running, .. }: &State) -> Result<()> {
     let Some(before) = config_trial::health_before(&machine.dir)? else { return Ok(()) };
     let mut others: Vec<_> = survey::last_known_members(machine).iter().map(Member::label).collect();
     others.retain(|name| *name != machine.installation.name);
 
+    // A revision that it follows has been tried by another master.
+    let is_edit = running.last_good().base != Base::Unknown;
+    if is_edit {
+        takeover::take_leaderships(machine).await;
+    }
+
     health::wait_for_heartbeats(machine).await;
+    let examine = || health::examine_with_smoke_test(machine);
     let log =
         |finding: &Finding| tracing::warn!(finding = finding.message, "the cluster is worse than before the trial");
-    health::require_no_worse(machine, Comparison { before: &before, excused: &others }, log).await.map(drop)
+    health::require_no_worse(examine, Comparison { before: &before, excused: &others }, log).await.map(drop)
 }
 
 /// A master that serves may have written Secrets with a new key. From then on only a checked restart may take that key away.
@@ -363,7 +370,7 @@ pub(super) async fn begin_trial_if_changed(state: &State) -> Result<()> {
     }
 
     config_trial::forget_failure(&next.dir)?;
-    let before = health::examine(&state.machine).await;
+    let before = health::examine_with_smoke_test(&state.machine).await;
     let last_good = state.running.last_good().clone();
     config_trial::begin(&next.dir, shared_config::digest(&shared, &state.keys), last_good)?;
     config_trial::set_health_before(&next.dir, &before)

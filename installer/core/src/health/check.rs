@@ -38,8 +38,8 @@ pub enum Check {
     NetworkPolicies,
     /// Each node's DNS answers.
     Dns,
-    /// Each node creates the sandboxes of its pods.
-    PodSandboxes,
+    /// Each node creates its pods' sandboxes, and can pull the images that it has.
+    PodStarts,
     /// Each webhook can be called, and none denies a controller its pods. Nor does an admission policy or Pod Security.
     Webhooks,
     /// Each aggregated API is available.
@@ -82,7 +82,7 @@ impl Check {
         Self::ServiceRules,
         Self::NetworkPolicies,
         Self::Dns,
-        Self::PodSandboxes,
+        Self::PodStarts,
         Self::Webhooks,
         Self::AggregatedApis,
         Self::Quotas,
@@ -115,7 +115,7 @@ impl Check {
             Self::ServiceRules => "service-rules",
             Self::NetworkPolicies => "network-policies",
             Self::Dns => "dns",
-            Self::PodSandboxes => "pod-sandboxes",
+            Self::PodStarts => "pod-starts",
             Self::Webhooks => "webhooks",
             Self::AggregatedApis => "aggregated-apis",
             Self::Quotas => "quotas",

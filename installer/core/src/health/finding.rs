@@ -102,7 +102,7 @@ impl Finding {
             (ControlLoopAccess, ControlLoops | NetworkPolicies) => true,
             (Nodes | Kubelets | PodNetwork, Webhooks | AggregatedApis) => is_needed,
             (AggregatedApis, Namespaces) => is_needed,
-            (Nodes, PodSandboxes) => has_same_subjects,
+            (Nodes, PodStarts) => has_same_subjects,
             (Webhooks, _) => self.blocks_leases && is_general_silence,
             _ => false,
         }

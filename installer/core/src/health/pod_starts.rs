@@ -1,6 +1,7 @@
-//! Nodes that are ready, but cannot create a pod's sandbox: its image, the CNI plugin or a free address is missing.
+//! Nodes that are ready, but do not start a pod that they should be able to.
 //!
-//! A pod also lacks a sandbox while it waits for a volume. Only the kubelet's Event tells the two apart.
+//! A sandbox needs its image, the CNI plugin and a free address. A pod also lacks one while it waits for a volume, and only the
+//! kubelet's Event tells the two apart. An image that cannot be pulled may be a typo, unless the node has it already.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use serde_json::Value;
 use super::{
     Check, Finding,
     finding::{bounded, printable},
-    objects::{condition, full_name, lasting, recent_events, text},
+    objects::{condition, full_name, is_plain_name, lasting, recent_events, text},
 };
 use crate::{extensions::items, names::listed};
 
@@ -41,13 +42,58 @@ pub fn findings(waiting: &[(&Value, Timestamp)], events: &Value, now: Timestamp)
             listed(&pods),
             printable(error),
         );
-        Finding::warning(Check::PodSandboxes, message).of(node).since(Some(since))
+        Finding::warning(Check::PodStarts, message).of(node).since(Some(since))
     };
     bounded(by_node.into_iter().map(finding).collect(), |rest| {
         format!(
             "{rest} more nodes create no sandboxes: run `kubectl get events -A --field-selector reason=FailedCreatePodSandBox`."
         )
     })
+}
+
+/// A container whose image its node fails to pull.
+pub struct FailedPull<'a> {
+    pub node: &'a str,
+    pod: String,
+    image: &'a str,
+}
+
+/// Of a list of pods on nodes, the first for each node.
+pub fn failed_pulls(pods: &Value) -> Vec<FailedPull<'_>> {
+    let mut by_node = BTreeMap::new();
+    for pod in items(pods) {
+        let node = text(&pod["spec"]["nodeName"]);
+        let lists = ["initContainerStatuses", "containerStatuses"].map(|list| pod["status"][list].as_array());
+        let failed = lists.into_iter().flatten().flatten().find(|container| {
+            matches!(text(&container["state"]["waiting"]["reason"]), "ErrImagePull" | "ImagePullBackOff")
+        });
+
+        if let Some(container) = failed.filter(|_| is_plain_name(node)) {
+            by_node.entry(node).or_insert_with(|| FailedPull {
+                node,
+                pod: full_name(pod),
+                image: text(&container["image"]),
+            });
+        }
+    }
+    by_node.into_values().collect()
+}
+
+impl FailedPull<'_> {
+    /// A Node lists images by their full names, and a pod may leave out the registry.
+    pub fn finding(&self, node: &Value) -> Option<Finding> {
+        let Self { node: name, pod, image } = self;
+        let images = node["status"]["images"].as_array()?;
+        let mut names = images.iter().filter_map(|image| image["names"].as_array()).flatten().map(text);
+        names.find(|full| full.strip_suffix(image).is_some_and(|rest| rest.is_empty() || rest.ends_with('/')))?;
+
+        let message = format!(
+            "The node {name} has the image {}, but fails to pull it again for {pod}: check its registry and credentials, and whether \
+             AlwaysPullImages or imagePullPolicy must ask for that.",
+            printable(image)
+        );
+        Some(Finding::warning(Check::PodStarts, message).of(*name))
+    }
 }
 
 #[cfg(test)]
@@ -68,6 +114,20 @@ mod tests {
             "spec": {"nodeName": "n1"},
             "status": {"conditions": [condition]},
         })
+    }
+
+    #[test]
+    fn a_failed_pull_is_named_only_if_the_node_has_the_image() {
+        let is_found = |image: &str| {
+            let mut pod = pod("a", 0);
+            pod["status"]["containerStatuses"] =
+                json!([{"image": image, "state": {"waiting": {"reason": "ErrImagePull"}}}]);
+            let node = json!({"status": {"images": [{"names": ["docker.io/library/nginx:1"]}]}});
+            failed_pulls(&json!({"items": [pod]}))[0].finding(&node).is_some()
+        };
+
+        assert!(is_found("nginx:1") && is_found("docker.io/library/nginx:1"));
+        assert!(!is_found("nginx:2") && !is_found("ginx:1"));
     }
 
     #[test]

@@ -1,0 +1,171 @@
+//! Work that a master on trial must do before its configuration passes. The list alone sees a failure only after a user has met it,
+//! and by then the other masters would have the same configuration.
+
+use std::{net::Ipv4Addr, time::Duration};
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::{Value, json};
+use xebec_installer_core::{
+    args,
+    health::{Check, Finding, Health},
+};
+
+use super::{api_server::ApiServer, examine};
+use crate::{
+    error_text::one_line,
+    machine::Machine,
+    wait::{retry, within},
+};
+
+const DEPLOYMENTS_PATH: &str = "/apis/apps/v1/namespaces/kube-system/deployments";
+const PODS_PATH: &str = "/api/v1/namespaces/kube-system/pods";
+const ROOT_CA_PATH: &str = "/api/v1/namespaces/kube-system/configmaps/kube-root-ca.crt";
+const ENDPOINTS_PATH: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
+/// On the test's pod, with a random value. No node has it, so nothing runs.
+const LABEL: &str = "xebec.io/smoke-test";
+const STEP_MAX: Duration = Duration::from_secs(15);
+/// Ready nodes whose kubelets are tried. One response is enough.
+const KUBELETS_MAX: usize = 3;
+
+/// The list, with a finding for each step of the test that fails.
+pub async fn examine_with_smoke_test(machine: &Machine) -> Health {
+    let (mut health, failures) = tokio::join!(examine(machine), Box::pin(failures(machine)));
+    health.findings.extend(failures);
+    health
+}
+
+async fn failures(machine: &Machine) -> Vec<Finding> {
+    // The list names an API server that is down.
+    let Ok(server) = &ApiServer::at(machine, Ipv4Addr::LOCALHOST.into()).await else { return Vec::new() };
+    let (deployed, called, listed, trusted) = tokio::join!(
+        deploy(machine, server),
+        within(STEP_MAX, call_kubelet(machine, server)),
+        within(STEP_MAX, check_endpoint(machine, server)),
+        within(STEP_MAX, check_root_ca(machine, server)),
+    );
+
+    let steps = [
+        (Check::ControlLoops, "A new Deployment's pod does not get through the scheduler", deployed),
+        (Check::Kubelets, "This master calls no kubelet", called),
+        (Check::Masters, "Pods do not reach this master through the Service kubernetes", listed),
+        (Check::Tokens, "Pods cannot verify the API server", trusted),
+    ];
+    let finding = |(check, what, result): (Check, &str, Result<()>)| {
+        Some(Finding::warning(check, format!("{what} ({}).", one_line(&result.err()?))).of("smoke test"))
+    };
+    steps.into_iter().filter_map(finding).collect()
+}
+
+async fn deploy(machine: &Machine, server: &ApiServer) -> Result<()> {
+    let name = format!("xebec-smoke-test-{}", machine.installation.name);
+    let path = format!("{DEPLOYMENTS_PATH}/{name}");
+    let run = format!("{:x}", rand::random::<u64>());
+
+    let scheduled = async {
+        // An interrupted test has left it.
+        server.delete(&path).await?;
+        server.post(DEPLOYMENTS_PATH, &deployment(&name, &run)).await?;
+        retry(STEP_MAX, async || {
+            check_scheduled(&server.get(&format!("{PODS_PATH}?labelSelector={LABEL}%3D{run}")).await?)
+        })
+        .await
+    };
+    let scheduled = within(2 * STEP_MAX, scheduled).await;
+
+    let deleted = within(STEP_MAX, server.delete(&path)).await;
+    scheduled.and(deleted)
+}
+
+fn deployment(name: &str, run: &str) -> Value {
+    let labels = json!({LABEL: run});
+    let container = json!({"name": "none", "image": "xebec.invalid/none"});
+    json!({
+        "metadata": {"name": name},
+        "spec": {
+            "selector": {"matchLabels": labels},
+            "template": {"metadata": {"labels": labels}, "spec": {"nodeSelector": labels, "containers": [container]}},
+        },
+    })
+}
+
+fn check_scheduled(pods: &Value) -> Result<()> {
+    let pod = &pods["items"][0];
+    ensure!(!pod.is_null(), "the controllers have created none");
+
+    let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
+    ensure!(conditions.any(|condition| condition["type"] == "PodScheduled"), "the scheduler has not tried it");
+    Ok(())
+}
+
+async fn call_kubelet(machine: &Machine, server: &ApiServer) -> Result<()> {
+    let nodes = server.get("/api/v1/nodes?limit=20").await?;
+    let is_ready = |node: &&Value| {
+        let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
+        conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
+    };
+    let ready = nodes["items"].as_array().into_iter().flatten().filter(is_ready);
+
+    let call = |name: &str| {
+        let path = format!("/api/v1/nodes/{name}/proxy/healthz");
+        Box::pin(async move { machine.get(Ipv4Addr::LOCALHOST.into(), &path).await })
+    };
+    let calls: Vec<_> =
+        ready.filter_map(|node| node["metadata"]["name"].as_str()).take(KUBELETS_MAX).map(call).collect();
+    if !calls.is_empty() {
+        futures::future::select_ok(calls).await?;
+    }
+    Ok(())
+}
+
+async fn check_endpoint(machine: &Machine, server: &ApiServer) -> Result<()> {
+    let advertised = args::value(&machine.config.args.apiserver, "advertise-address").map(str::parse).transpose()?;
+    let address = advertised.unwrap_or(machine.installation.address);
+
+    let slice = server.get(ENDPOINTS_PATH).await?;
+    let mut endpoints = slice["endpoints"].as_array().into_iter().flatten();
+    ensure!(
+        endpoints.any(|endpoint| endpoint["addresses"][0] == address.to_string()),
+        "{address} is no endpoint of it"
+    );
+    machine.get(address, "/livez/ping").await.with_context(|| format!("at {address}")).map(drop)
+}
+
+/// With a serving certificate of the operator's own, the bundle may rightly lack the cluster's CA.
+async fn check_root_ca(machine: &Machine, server: &ApiServer) -> Result<()> {
+    if args::value(&machine.config.args.apiserver, "tls-cert-file").is_some() {
+        return Ok(());
+    }
+
+    let own = std::fs::read_to_string(machine.cert_dir().join("ca.crt"))?;
+    let published = server.get(ROOT_CA_PATH).await?;
+    let bundle = published["data"]["ca.crt"].as_str().unwrap_or_default();
+    ensure!(shares_certificate(&own, bundle), "the ConfigMap kube-root-ca.crt lacks the cluster's CA");
+    Ok(())
+}
+
+fn shares_certificate(own_pem: &str, bundle_pem: &str) -> bool {
+    let [own, bundle] = [own_pem, bundle_pem].map(|pem| pem.split_whitespace().collect::<String>());
+    own.split_inclusive("-----ENDCERTIFICATE-----").any(|certificate| bundle.contains(certificate))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_says_which_loop_has_not_acted() {
+        let error = |items: Value| check_scheduled(&json!({"items": items})).err().map(|error| error.to_string());
+
+        assert_eq!(error(json!([])).unwrap(), "the controllers have created none");
+        assert_eq!(error(json!([{"status": {}}])).unwrap(), "the scheduler has not tried it");
+        assert_eq!(error(json!([{"status": {"conditions": [{"type": "PodScheduled", "status": "False"}]}}])), None);
+    }
+
+    #[test]
+    fn a_bundle_needs_one_of_the_clusters_authorities() {
+        let pem = |body| format!("-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n");
+
+        assert!(shares_certificate(&(pem("old") + &pem("new")), &(pem("other") + &pem("new")).replace('\n', "\r\n")));
+        assert!(!shares_certificate(&pem("old"), &pem("other")));
+    }
+}
