@@ -14,12 +14,12 @@
 
 use futures::{AsyncBufReadExt, FutureExt as _, StreamExt};
 use http::{Method, Request};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use std::future::Future;
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use xebec_api::url::escape;
 
 use crate::connect::{CONTROL_LOOP_PING_TIMEOUT, ConnectError, Connection};
 use crate::failure;
@@ -259,7 +259,7 @@ type Lines = (futures::stream::BoxStream<'static, std::io::Result<String>>, Inst
 async fn open(campaign: &Campaign, hang_max: Duration) -> Result<Lines, CampaignEnd> {
     let window_bytes = (hang_max.as_secs_f64() * HEARTBEAT_BYTES_PER_SECOND) as u32;
     let client = campaign.connection.with_ping_timeout(CONTROL_LOOP_PING_TIMEOUT).with_window(window_bytes).client()?;
-    let path = format!("/xebec.io/v1/leaderships/{}?identity={}", campaign.name, encode(&campaign.identity));
+    let path = format!("/xebec.io/v1/leaderships/{}?identity={}", campaign.name, escape(&campaign.identity));
     let request = Request::builder()
         .method(Method::POST)
         .uri(path)
@@ -298,12 +298,6 @@ async fn next_line((lines, heard): &mut Lines) -> Result<Line, CampaignEnd> {
         Ok(Some(Err(error))) => Err(CampaignEnd::Stream(error)),
         Ok(Some(Ok(text))) => Ok(serde_json::from_str(&text).unwrap_or(Line::Unknown)),
     }
-}
-
-/// Percent-encodes everything but unreserved characters (RFC 3986, 2.3).
-fn encode(text: &str) -> String {
-    const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-    utf8_percent_encode(text, ENCODED).to_string()
 }
 
 #[cfg(test)]

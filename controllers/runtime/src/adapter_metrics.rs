@@ -4,10 +4,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use http::Request;
 use k8s_openapi::api::autoscaling::v2::{MetricIdentifier, MetricSpec};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 use xebec_api::selector::LabelSelector;
+use xebec_api::url::escape;
 use xebec_client::failure;
 use xebec_controllers_core::autoscaler::Unavailable;
 
@@ -66,7 +66,7 @@ impl AdapterMetrics<'_> {
             return Ok(format!(
                 "pods/*/{}&labelSelector={}",
                 metric_path(&source.metric, "metricLabelSelector")?,
-                escaped(self.pods)
+                escape(self.pods)
             ));
         }
 
@@ -79,7 +79,7 @@ impl AdapterMetrics<'_> {
         Ok(if resource == "namespaces" {
             format!("metrics/{path}")
         } else {
-            format!("{resource}/{}/{path}", escaped(&object.name))
+            format!("{resource}/{}/{path}", escape(&object.name))
         })
     }
 
@@ -96,13 +96,7 @@ fn unavailable(error: kube::Error) -> Unavailable {
 /// The metric's name, and its selector as the query's `parameter`.
 fn metric_path(metric: &MetricIdentifier, parameter: &str) -> Result<String, Unavailable> {
     let selector = LabelSelector::from_object(&json!(metric.selector.clone().unwrap_or_default()))?;
-    Ok(format!("{}?{parameter}={}", escaped(&metric.name), escaped(&selector.to_string())))
-}
-
-/// Percent-encodes everything but unreserved characters (RFC 3986, 2.3).
-fn escaped(text: &str) -> String {
-    const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-    utf8_percent_encode(text, ENCODED).to_string()
+    Ok(format!("{}?{parameter}={}", escape(&metric.name), escape(&selector.to_string())))
 }
 
 #[cfg(test)]

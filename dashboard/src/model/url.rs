@@ -2,15 +2,14 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use percent_encoding::percent_decode_str;
 
 /// Stands for the namespace in the URL of an object that has none; no namespace can have this name.
 const NO_NAMESPACE: &str = "-";
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b':');
 
 /// Escapes one path segment.
 pub fn segment(text: &str) -> impl fmt::Display {
-    utf8_percent_encode(text, ESCAPED)
+    xebec_api::url::escape(text)
 }
 
 /// Appends those parameters that have a value.

@@ -9,7 +9,7 @@ use crate::{
     manifests,
     names::listed,
     report::{Report, RestartingChild},
-    survey::{Local, Member, Peer, Response, Survey},
+    survey::{Local, Member, MemberStatus, Peer, Response, Survey},
 };
 
 /// Certificates are renewed with 121 days left, so less than this means that renewal is failing, or that a CA is ending.
@@ -161,15 +161,14 @@ fn fault_of(survey: &Survey, member: &Member, seen: &Observation) -> Option<Stri
         format!("{name} has not finished joining: repeat `xebec join` on {}, or {replace}.", member.address)
     } else if member.is_learner && survey.status_of(member).is_some() {
         format!("{name} has not caught up with the store yet: wait, or read its log.")
+    } else if !survey.is_healthy(member) && survey.status_of(member).is_some_and(has_full_disk) {
+        format!("{name} serves nothing, and its disk is full: free some space there.")
     } else if !survey.is_healthy(member) && survey.status_of(member).is_some() {
         format!(
             "{name} runs, but does not reach the store's leader: check the network between the masters, on port 2380 and with large packets."
         )
     } else if let Some(error) = refusal_by(survey, member) {
-        format!(
-            "{name} listens, but does not answer as a member ({error}): read its log, or restart it. If `xebec init` has made it a cluster of \
-             its own, see \"A second cluster from init\" on the disaster recovery page."
-        )
+        format!("{name} listens, but does not answer as a member ({error}): {}.", remedy_for_refusal(error))
     } else if !survey.is_healthy(member) && seen.reports.get(&name).is_some_and(has_new_package) {
         format!(
             "{name} is down, and has a new package: if it does not start, see \"A bad upgrade\" on the disaster recovery page."
@@ -277,6 +276,22 @@ fn refusal_by<'a>(survey: &'a Survey, member: &Member) -> Option<&'a str> {
     }
 }
 
+/// The texts are those of the timeout, of rustls, and of the store.
+fn remedy_for_refusal(error: &str) -> &'static str {
+    if error.contains("no response within") {
+        "its process or its disk hangs. Check `dmesg` there, and restart it"
+    } else if ["not valid yet", "expired", "Expired"].iter().any(|words| error.contains(words)) {
+        "compare its clock with this master's, and run `xebec certs check` there"
+    } else {
+        "read its log, and check its clock and certificates. If `xebec init` has made it a cluster of its own, see \"A second cluster \
+         from init\" on the disaster recovery page"
+    }
+}
+
+fn has_full_disk(status: &MemberStatus) -> bool {
+    status.alarms.iter().any(|alarm| alarm.contains("disk is nearly full"))
+}
+
 fn has_new_package(report: &Report) -> bool {
     report.program.as_ref().is_some_and(|program| program.is_replaced)
 }
@@ -301,6 +316,21 @@ mod tests {
 
         let advice = advise(&survey(states), &seen);
         [advice.failures, advice.warnings].concat().join("\n")
+    }
+
+    #[test]
+    fn a_full_disk_a_hang_and_a_wrong_clock_are_not_blamed_on_the_network() {
+        let first = |response: Response| {
+            let mut survey = survey(HEALTHY);
+            survey.peers[1].response = response;
+            findings(&survey, &Observation::default())[0].message.clone()
+        };
+        let mut full = survey("serving serving running").peers[1].status().unwrap().clone();
+        full.alarms.push("xebec: this member's disk is nearly full".into());
+
+        assert_eq!(first(Response::Status(full)), "m3 serves nothing, and its disk is full: free some space there.");
+        assert!(first(Response::Failed("no response within 5 s".into())).contains("its process or its disk hangs"));
+        assert!(first(Response::Failed("certificate not valid yet".into())).contains("compare its clock"));
     }
 
     #[test]

@@ -211,7 +211,7 @@ mod tests {
         };
         assert!(both.message.starts_with("The webhook closed rejects its requests, since the Service n/s"), "{both}");
         assert!(both.message.ends_with("`kubectl delete kind/c`."), "{both}");
-        assert!(both.blocks_leases && both.hosts == ["n1"]);
+        assert!(both.blocks_leases && both.needs == ["n1"]);
 
         let [open] = &found(json!([hook("open", "Ignore")]))[..] else { panic!("expected one") };
         assert!(open.message.contains("pass unchecked") && !open.blocks_leases);

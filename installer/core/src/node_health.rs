@@ -73,7 +73,12 @@ fn describe(node: &UnreadyNode) -> String {
     match message {
         Some(message) => {
             let message = printable(message);
-            format!("The node {name} is not ready{since} ({message}): run `journalctl -u xebec-node` there.")
+            let remedy = if message.contains("container runtime is down") {
+                "run `systemctl restart containerd` there"
+            } else {
+                "run `journalctl -u xebec-node` there"
+            };
+            format!("The node {name} is not ready{since} ({message}): {remedy}.")
         }
         None if stateful_pods.is_empty() => {
             format!("The node {name} has not reported{since}: start it, or delete its Node.")

@@ -8,7 +8,6 @@ use std::{collections::BTreeMap, net::IpAddr, path::Path, time::Duration};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use http::{Method, Request};
 use kube::Client;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use xebec_api::Release;
@@ -220,7 +219,7 @@ async fn rehearse(server: &Client, url: &str) -> Result<Rehearsal> {
 
     // Each response ends at a later key.
     while let Some(start) = whole.next.take() {
-        let url = format!("{url}&continue={}", utf8_percent_encode(&start, NON_ALPHANUMERIC));
+        let url = format!("{url}&continue={}", xebec_api::url::escape(&start));
         let part: Rehearsal = call(server, Method::PUT, &url).await?;
         whole.objects.extend(part.objects);
         whole.checked += part.checked;

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use futures::future::try_join_all;
 use jiff::Timestamp;
-use xebec_api::typed::network_policy;
+use xebec_api::{typed::network_policy, url::escape};
 use xebec_installer_core::health::{
     Finding, LINES_MAX, namespaces, pod_starts,
     scheduling::{self, Surroundings, Waiting},
@@ -48,10 +48,9 @@ pub(super) async fn unattended(machine: &Machine, server: &ApiServer) -> Result<
     Ok(unseen.into_iter().flatten().chain(of_scheduling).chain(namespaces::findings(&terminating, now)).collect())
 }
 
-/// The API server has validated the selector's labels, so they need no escaping but of `=`.
 async fn unschedulable(server: &ApiServer, waiting: &Waiting<'_>) -> Result<Option<Finding>> {
     let namespace = format!("/api/v1/namespaces/{}", waiting.namespace);
-    let nodes = format!("/api/v1/nodes?limit=100&labelSelector={}", waiting.node_selector.replace('=', "%3D"));
+    let nodes = format!("/api/v1/nodes?limit=100&labelSelector={}", escape(&waiting.node_selector));
     let pods = format!("{namespace}/pods?limit=100&fieldSelector=status.phase%3DRunning");
     let (nodes, pods) = tokio::try_join!(server.get(&nodes), server.get(&pods))?;
 

@@ -14,7 +14,6 @@ use kube::{
     Api, Client,
     api::{ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams},
 };
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::time::{sleep, timeout};
 
 use serde_json::Value;
@@ -31,8 +30,6 @@ const RESYNC: Duration = Duration::from_secs(10);
 /// Time for which an object may hold up those of other files.
 const ORDERED_WAIT_MAX: Duration = Duration::from_secs(3);
 const FIELD_MANAGER: &str = "xebec-manifests";
-/// The bytes of a name that are percent-encoded in a request's path.
-const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b':');
 /// Above the longest time that a webhook may take.
 const OBJECT_TIMEOUT: Duration = Duration::from_secs(40);
 
@@ -196,7 +193,7 @@ impl Entry {
         let api = api.ok_or_else(|| ApplyError::UnknownKind(object.api_version.clone()))?;
 
         // A role's name may have spaces, and kube does not encode them.
-        let name = utf8_percent_encode(&object.name, ENCODED).to_string();
+        let name = xebec_api::url::escape(&object.name);
         if let Some(found) = api.get_metadata_opt(&name).await.map_err(failed)?
             && (object.is_create_only() || found.metadata.resource_version == self.applied_version)
         {

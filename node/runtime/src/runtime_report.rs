@@ -62,7 +62,10 @@ impl LastReport {
                 report
             }
             (Err(_), Some((at, report))) if now - *at < UNRESPONSIVE_MAX => report.clone(),
-            (Err(reason), _) => RuntimeReport { not_ready: Some(reason), ..RuntimeReport::default() },
+            (Err(reason), _) => RuntimeReport {
+                not_ready: Some(format!("container runtime is down: {reason}")),
+                ..RuntimeReport::default()
+            },
         }
     }
 }
@@ -84,7 +87,7 @@ mod tests {
         assert_eq!((soon.not_ready, soon.version.as_str()), (None, "containerd://1.6"));
         assert_eq!(
             last_report.hear(silence(), now + UNRESPONSIVE_MAX).not_ready.as_deref(),
-            Some("connection refused")
+            Some("container runtime is down: connection refused")
         );
     }
 }

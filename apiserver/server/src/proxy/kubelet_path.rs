@@ -1,7 +1,7 @@
 //! The kubelet's path and query for a pod's logs, exec, attach and port forwarding.
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
+use xebec_api::url::escape;
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::request::Query;
 
@@ -73,11 +73,6 @@ fn container<'a>(pod: &'a Value, query: &'a Query) -> Result<&'a str, Status> {
             }
         },
     }
-}
-
-fn escape(text: &str) -> String {
-    const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-    utf8_percent_encode(text, ENCODED).to_string()
 }
 
 #[cfg(test)]

@@ -102,7 +102,7 @@ mod tests {
     #[test]
     fn an_unfinished_change_and_an_excused_master_with_its_consequences_do_not_count() {
         let unfinished = Finding::warning(Configuration, "versions differ");
-        let webhook = Finding { hosts: vec!["m3".into()], ..Finding::warning(Webhooks, "webhook").of("w") };
+        let webhook = Finding { needs: vec!["m3".into()], ..Finding::warning(Webhooks, "webhook").of("w") };
         let down = |master: &str| Finding::failure(Masters, "down").of(master);
 
         assert!(passes(&health([]), [unfinished, down("m3"), silent("m3"), webhook]));

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{Kind, kind, metrics};
 
-const KINDS: [&str; 22] = [
+const KINDS: [&str; 23] = [
     "ConfigMap",
     "ControllerRevision",
     "CronJob",
@@ -26,6 +26,7 @@ const KINDS: [&str; 22] = [
     "ResourceClaim",
     "ResourceClaimTemplate",
     "ResourceQuota",
+    "Role",
     "Service",
     "ServiceAccount",
     "StatefulSet",

@@ -75,7 +75,8 @@ pub async fn handle(api: &Api, name: &str, head: &Parts, body: &[u8]) -> Result<
 
 fn route(writer: &mut Writer<'_>, head: &Parts, body: &[u8]) -> Result<Reply, Status> {
     let query = Query::parse(head.uri.query().unwrap_or_default());
-    let info = RequestInfo::new(head.method.as_str(), head.uri.path(), &query);
+    let path = percent_encoding::percent_decode_str(head.uri.path()).decode_utf8_lossy();
+    let info = RequestInfo::new(head.method.as_str(), &path, &query);
     if info.path == "/version" {
         let minor = writer.store.features.release.minor().to_string();
         return Ok(Reply::Json(serde_json::json!({"major": "1", "minor": minor}).to_string()));

@@ -5,11 +5,16 @@ use xebec_apiserver_core::request::Propagation;
 
 use super::{Builder, Step, Target, objects::object};
 
-const KINDS: [&str; 3] = ["ConfigMap", "ServiceAccount", "Pod"];
+const KINDS: [&str; 3] = ["ConfigMap", "Role", "Pod"];
 const OBJECTS: usize = 8;
 
 fn target(number: usize) -> Target {
-    Target::named(KINDS[number % KINDS.len()], &format!("object{number}"))
+    Target::named(KINDS[number % KINDS.len()], &name(number))
+}
+
+/// A role's name need not be safe in a URL.
+fn name(number: usize) -> String {
+    if KINDS[number % KINDS.len()] == "Role" { format!("Team #{number}: all?") } else { format!("object{number}") }
 }
 
 /// Owners have lower numbers than their dependents: where the collector breaks a cycle is a tie.
@@ -22,7 +27,7 @@ fn add_owner(builder: &mut Builder, number: usize) {
 }
 
 fn create(builder: &mut Builder, number: usize) {
-    let name = format!("object{number}");
+    let name = name(number);
     let object = match target(number).kind() {
         "Pod" => builder.pod(&name, "web", &json!({})),
         kind => object(kind, &name, json!({})),

@@ -15,6 +15,7 @@ use crate::api::{APPLY, JSON_PATCH, MERGE, STRATEGIC};
 pub const MARK: &str = "example.com/mark";
 /// The label of the second watch.
 pub const SELECTOR: &str = "tier%3Dweb";
+const ODD_SUFFIX: &str = "Team #1: ü?";
 const MANAGERS: [&str; 4] = ["one", "one", "two", "kubectl"];
 
 /// One version of a resource.
@@ -78,7 +79,7 @@ impl Script {
     }
 
     pub fn path(&self, resource: &Resource, name: &str) -> String {
-        format!("{}/{name}", self.collection(resource))
+        format!("{}/{}", self.collection(resource), xebec_api::url::escape(name))
     }
 
     /// Creates an object, by POST or by apply.
@@ -116,7 +117,9 @@ impl Script {
 
     /// Adds one operation. A write is sometimes sent twice, and should then change nothing.
     pub fn operate(&mut self, resource: &Resource) {
-        let suffix = if self.rng.one_in(8) { "b" } else { "a" };
+        // Valid for roles and bindings, and rejected for most other kinds.
+        let other = if resource.api_version.starts_with("rbac.") || self.rng.one_in(4) { ODD_SUFFIX } else { "b" };
+        let suffix = if self.rng.one_in(8) { other } else { "a" };
         let name = self.name(suffix);
         let path = self.path(resource, &name);
         let subresources: Vec<&String> =
