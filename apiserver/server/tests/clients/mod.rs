@@ -146,7 +146,7 @@ async fn a_connection_that_was_accepted_before_the_shutdown_gets_its_first_respo
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     let world = World::new();
-    let url = world.server_with(&["--shutdown-grace-seconds=600"]).await;
+    let url = world.server().await;
     let address = url.trim_start_matches("https://");
     let accepted = TcpStream::connect(address).await.expect("a connection");
     // Connections are accepted in their order.

@@ -1,6 +1,6 @@
 //! Faults from public incident reports. `docs/testing/diagnosis.md` has their sources.
 
-use std::{fs, net::Ipv4Addr};
+use std::{fs, time::Duration};
 
 use anyhow::{Context as _, Result};
 use ipnet::Ipv4Net;
@@ -20,6 +20,8 @@ use crate::installed::{
 };
 
 const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
+const LEAK_ROUNDS: u32 = 60;
+const LEAK_PAUSE: Duration = Duration::from_millis(100);
 
 fn path_of(node: &Node) -> String {
     format!("/api/v1/nodes/{}", node.name)
@@ -92,17 +94,15 @@ impl<'run> Injection<'run> {
         let range: Ipv4Net = found["spec"]["podCIDR"].as_str().context("the node has no podCIDR")?.parse()?;
         let leases = node.dir.join("data/cni-leases/xebec");
 
-        let lease_of = |address: Ipv4Addr| leases.join(address.to_string());
-        for lease in range.hosts().skip(1).map(lease_of).filter(|lease| !lease.exists()) {
-            fs::write(&lease, format!("{:064x}\r\neth0", rand::random::<u128>()))?;
-            self.on_heal(move || if lease.exists() { Ok(fs::remove_file(&lease)?) } else { Ok(()) });
+        // A rollout would live on the address that its last pod frees, so that leaks too.
+        for _ in 0..LEAK_ROUNDS {
+            let all = range.hosts().skip(1).map(|address| leases.join(address.to_string()));
+            for lease in all.filter(|lease| !lease.exists()) {
+                fs::write(&lease, format!("{:064x}\r\neth0", rand::random::<u128>()))?;
+                self.on_heal(move || if lease.exists() { Ok(fs::remove_file(&lease)?) } else { Ok(()) });
+            }
+            self.testbed.wait(LEAK_PAUSE, || false)?;
         }
-
-        // A rollout frees one address, and would live on that. So more pods arrive than end.
-        let mut arrivals = workloads::workload("arrivals", "exec sleep 86400");
-        arrivals["spec"]["replicas"] = json!(3);
-        arrivals["spec"]["template"]["spec"]["nodeName"] = json!(node.name);
-        self.create(&format!("{APPS}/deployments"), &arrivals)?;
         Ok(node.culprit())
     }
 

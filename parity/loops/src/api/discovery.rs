@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{Kind, kind, metrics};
 
-const KINDS: [&str; 23] = [
+const KINDS: [&str; 22] = [
     "ConfigMap",
     "ControllerRevision",
     "CronJob",
@@ -26,7 +26,6 @@ const KINDS: [&str; 23] = [
     "ResourceClaim",
     "ResourceClaimTemplate",
     "ResourceQuota",
-    "Role",
     "Service",
     "ServiceAccount",
     "StatefulSet",

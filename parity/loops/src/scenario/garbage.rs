@@ -5,16 +5,20 @@ use xebec_apiserver_core::request::Propagation;
 
 use super::{Builder, Step, Target, objects::object};
 
-const KINDS: [&str; 3] = ["ConfigMap", "Role", "Pod"];
+const KINDS: [&str; 3] = ["ConfigMap", "PodDisruptionBudget", "Pod"];
 const OBJECTS: usize = 8;
 
 fn target(number: usize) -> Target {
     Target::named(KINDS[number % KINDS.len()], &name(number))
 }
 
-/// A role's name need not be safe in a URL.
+/// A budget's name need not be safe in a URL.
 fn name(number: usize) -> String {
-    if KINDS[number % KINDS.len()] == "Role" { format!("Team #{number}: all?") } else { format!("object{number}") }
+    if KINDS[number % KINDS.len()] == "PodDisruptionBudget" {
+        format!("Team #{number}: all?")
+    } else {
+        format!("object{number}")
+    }
 }
 
 /// Owners have lower numbers than their dependents: where the collector breaks a cycle is a tie.
