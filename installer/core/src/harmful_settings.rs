@@ -1,7 +1,9 @@
 //! Changes of the configuration with which a master is healthy, and its cluster is not. No trial on one master would show that, so
 //! `xebec config apply` refuses them beforehand, and says how to reach the same end safely.
 
-use std::time::Duration;
+use std::{net::IpAddr, time::Duration};
+
+use ipnet::IpNet;
 
 use crate::{args, plan::Refusal};
 
@@ -70,6 +72,33 @@ pub fn check(before: Flags<'_>, after: Flags<'_>, cluster: Cluster) -> Result<()
     check_election(before.controllers, after.controllers, cluster)?;
     check_minimums(before, after)?;
     check_quota(before.store, after.store, cluster)
+}
+
+/// `before` and `after` are the ranges of `cluster.loadBalancerAddresses`, and `in_use` the masters' addresses and the virtual IP.
+///
+/// # Errors
+/// A new range has one of those.
+pub fn check_pool(before: &[String], after: &[String], in_use: &[IpAddr]) -> Result<(), Refusal> {
+    for range in after.iter().filter(|range| !before.contains(range)) {
+        if let Some(address) = in_use.iter().find(|address| has_address(range, **address)) {
+            return Err(Refusal::new(
+                format!("a Service could get {address}, which the masters use, from the range {range}"),
+                "leave the addresses of hosts and the virtual IP out of cluster.loadBalancerAddresses",
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// `range` is `FIRST-LAST`, a CIDR, or one address. The cloud controller's flags reject anything else.
+fn has_address(range: &str, address: IpAddr) -> bool {
+    if let Ok(net) = range.parse::<IpNet>() {
+        return net.contains(&address);
+    }
+
+    let (first, last) = range.split_once('-').unwrap_or((range, range));
+    let ends = first.trim().parse::<IpAddr>().ok().zip(last.trim().parse().ok());
+    ends.is_some_and(|(first, last)| (first..=last).contains(&address))
 }
 
 fn check_election(before: &[String], after: &[String], cluster: Cluster) -> Result<(), Refusal> {
@@ -255,6 +284,18 @@ mod tests {
             change(low, "", CLUSTER).unwrap();
         }
         change("", "kube-api-qps=0 request-timeout=5s max-request-bytes=1048576", CLUSTER).unwrap();
+    }
+
+    #[test]
+    fn a_new_pool_has_no_address_of_a_master() {
+        let in_use = ["192.0.2.11".parse().unwrap()];
+        let add = |range: &str| check_pool(&[], &[range.to_owned()], &in_use);
+
+        for range in ["192.0.2.11", "192.0.2.0/28", "192.0.2.1 - 192.0.2.11"] {
+            assert_refused(add(range), "could get 192.0.2.11");
+            check_pool(&[range.to_owned()], &[range.to_owned()], &in_use).unwrap();
+        }
+        add("192.0.2.12-192.0.2.20").and(add("2001:db8::/64")).unwrap();
     }
 
     #[test]

@@ -88,6 +88,15 @@ impl Bucket {
         Ok(())
     }
 
+    /// Begins an upload and aborts it, which makes no object and needs no right to read or delete one.
+    pub async fn check_writable(&self) -> Result<()> {
+        let begun = self.writer.put_multipart(&self.key(Path::new("probe"))).await;
+        let mut upload = begun.with_context(|| format!("failed to begin an upload to {}", self.url))?;
+        // It has no parts to pay for.
+        upload.abort().await.ok();
+        Ok(())
+    }
+
     /// Uploads a file under its own name. The object appears only when it is complete.
     async fn upload(&self, file: &Path) -> Result<()> {
         let upload = async {

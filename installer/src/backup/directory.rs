@@ -136,6 +136,17 @@ impl Directory {
         self.call(limit, publish).await
     }
 
+    /// Creates the directory, and leaves nothing in it.
+    pub async fn check_writable(&self) -> Result<()> {
+        let probe = self.path.join(format!(".{}-probe.partial", self.owner.master));
+        let write = move |dir: &Path| {
+            files::create_dir(dir, 0o700)?;
+            fs::write(&probe, "probe")?;
+            files::remove_file(&probe)
+        };
+        self.call(WRITE_TIMEOUT, write).await
+    }
+
     /// Copies an archive out.
     pub async fn fetch(&self, archive: PathBuf, target: PathBuf) -> Result<()> {
         let source = archive.clone();

@@ -2,6 +2,7 @@
 
 pub mod archive;
 pub mod bucket;
+pub mod destinations;
 pub mod directory;
 mod doomed_claims;
 pub mod missing_keys;

@@ -9,7 +9,7 @@ use xebec_installer_core::{
     config_revisions::SharedConfig,
     config_rollout::{self, Base, Masters, Observation, Step},
     harmful_settings,
-    plan::Plan,
+    plan::{Plan, Refusal},
     survey::{Member, Survey},
 };
 
@@ -19,6 +19,8 @@ use super::{
     status, upgrade,
 };
 use crate::{
+    backup::destinations,
+    error_text::one_line,
     files,
     health::Guard,
     machine::{
@@ -69,11 +71,19 @@ pub(super) async fn apply(machine: &Machine, flags: RolloutFlags, check_args: Ch
     let running = machine.with_config(machine.running_config()?);
     let cluster = exposure(machine).await?;
     plan.require(harmful_settings::check(flags_of(&running), flags_of(&edited), cluster), flags.plan.force)?;
+    plan.require(rollout.check_pool(&running, &edited), flags.plan.force)?;
+    plan.require(check_backups(&running, &edited).await, flags.plan.force)?;
 
     if plan.steps.is_empty() && shared_config::merged(&running, &wanted)? != shared_config::merged(&edited, &wanted)? {
         errln!("warning: config.yaml changes only settings of this machine's own; restart its services to apply them");
     }
     rollout.carry_out(plan, &wanted, flags).await
+}
+
+async fn check_backups(running: &Machine, edited: &Machine) -> Result<(), Refusal> {
+    destinations::check_changed(running, edited).await.map_err(|error| {
+        Refusal::new(format!("backups would fail ({})", one_line(&error)), "correct the setting, or its destination")
+    })
 }
 
 fn flags_of(machine: &Machine) -> harmful_settings::Flags<'_> {
@@ -97,6 +107,13 @@ async fn exposure(machine: &Machine) -> Result<harmful_settings::Cluster> {
 }
 
 impl<'a> Rollout<'a> {
+    fn check_pool(&self, running: &Machine, edited: &Machine) -> Result<(), Refusal> {
+        let masters = self.survey.members().iter().map(|member| member.address);
+        let in_use: Vec<_> = masters.chain(self.machine.virtual_ip()).collect();
+        let [before, after] = [running, edited].map(|machine| &machine.config.cluster.load_balancer_addresses[..]);
+        harmful_settings::check_pool(before, after, &in_use)
+    }
+
     pub(super) async fn observe(machine: &'a Machine, flags: RolloutFlags) -> Result<Self> {
         // Another operator may just have saved an edit.
         tokio::time::sleep(status::REPORT_DELAY).await;
