@@ -74,10 +74,21 @@ pub(super) async fn apply(machine: &Machine, flags: RolloutFlags, check_args: Ch
     plan.require(rollout.check_pool(&running, &edited), flags.plan.force)?;
     plan.require(check_backups(&running, &edited).await, flags.plan.force)?;
 
-    if plan.steps.is_empty() && shared_config::merged(&running, &wanted)? != shared_config::merged(&edited, &wanted)? {
-        errln!("warning: config.yaml changes only settings of this machine's own; restart its services to apply them");
+    // An address or a certificate of this master's own can harm as much as a shared setting.
+    if plan.steps.is_empty() && has_own_edit(&running, &edited, &wanted)? {
+        plan.steps.extend(rollout.survey.own_member().cloned().map(Step::Try));
+    }
+    if running.config.args.node != edited.config.args.node {
+        errln!("warning: args.node is not tried; restart its services to apply it");
     }
     rollout.carry_out(plan, &wanted, flags).await
+}
+
+/// Whether a setting has changed that this master has for itself, and does not share.
+fn has_own_edit(running: &Machine, edited: &Machine, shared: &SharedConfig) -> Result<bool> {
+    let (before, mut after) = (shared_config::merged(running, shared)?, shared_config::merged(edited, shared)?);
+    after.args.node.clone_from(&before.args.node);
+    Ok(before != after)
 }
 
 async fn check_backups(running: &Machine, edited: &Machine) -> Result<(), Refusal> {
@@ -225,4 +236,23 @@ async fn settled_masters(machine: &Machine, survey: &Survey, excused: &[String])
     masters.retain(|name, _| !excused.contains(name));
     config_rollout::require_settled(&masters)?;
     Ok(masters)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::machine;
+
+    #[test]
+    fn a_masters_own_address_is_tried_and_a_nodes_flag_is_not() {
+        let (_dir, running) = machine("");
+        let is_tried = |config: &str| {
+            let mut edited = machine(config).1.config;
+            edited.data_dir.clone_from(&running.config.data_dir);
+            has_own_edit(&running, &running.with_config(edited), &shared_config::read(&running)).unwrap()
+        };
+
+        assert!(is_tried("args: {store: ['listen-peer-urls=https://127.0.0.1:2380']}"));
+        assert!(!is_tried("args: {node: [max-pods=1]}") && !is_tried(""));
+    }
 }
