@@ -12,7 +12,7 @@
 
 use std::{
     net::Ipv4Addr,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{
         Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -351,7 +351,8 @@ impl Follower {
         // After an interruption or a rollback, these files must not count as an edit.
         config_trial::set_base(dir, &Base::Unknown)?;
 
-        let reason = match shared_config::write(Machine::load(dir).as_ref().unwrap_or(&state.machine), shared) {
+        let written = shared_config::write(Machine::load(dir).as_ref().unwrap_or(&state.machine), shared);
+        let reason = match written.and_then(|()| require_runs(dir, shared)) {
             Err(error) => format!("{error:#}"),
             Ok(()) if config_watch::would_start(state).await => return Ok(true),
             Ok(()) => state.report().config_error.clone().unwrap_or_default(),
@@ -359,6 +360,15 @@ impl Follower {
         config_trial::fall_back(dir, &reason)?;
         Ok(false)
     }
+}
+
+/// A master whose files differ from the revision that they were written from would restart into it without end.
+fn require_runs(dir: &Path, revision: &SharedConfig) -> Result<()> {
+    ensure!(
+        shared_config::read(&Machine::load(dir)?) == *revision,
+        "its files would differ from the revision, as when a flag names a file in another master's own directory"
+    );
+    Ok(())
 }
 
 /// Before the master restarts itself, for whatever reason.
@@ -374,4 +384,27 @@ pub(super) async fn begin_trial_if_changed(state: &State) -> Result<()> {
     let last_good = state.running.last_good().clone();
     config_trial::begin(&next.dir, shared_config::digest(&shared, &state.keys), last_good)?;
     config_trial::set_health_before(&next.dir, &before)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::machine;
+
+    #[test]
+    fn a_revision_that_a_master_cannot_reproduce_is_an_error() {
+        let follow = |entry: &str| {
+            let (_first_dir, first) = machine(&format!("args: {{apiserver: ['{entry}']}}"));
+            std::fs::create_dir_all(first.cert_dir()).unwrap();
+            std::fs::write(first.cert_dir().join("ca.key"), "key").unwrap();
+            let revision = shared_config::read(&first);
+
+            let (_second_dir, second) = machine("");
+            shared_config::write(&second, &revision).unwrap();
+            require_runs(&second.dir, &revision)
+        };
+
+        follow("anonymous-auth=false").unwrap();
+        follow("service-account-signing-key-file=DIR/pki/ca.key").unwrap_err();
+    }
 }
