@@ -416,8 +416,8 @@ async fn look_up_owner(
         // A namespaced object cannot own one of the cluster's scope; upstream leaves such objects alone too.
         return Ok(OwnerState::Unknown);
     }
-    if matches!(owner.name.as_str(), "" | "." | "..") || owner.name.contains(['/', '%', '?', '#']) {
-        // Such a name would address another URL. Leaving the dependent alone is the safe choice.
+    if matches!(owner.name.as_str(), "" | "." | "..") || owner.name.contains(['/', '%']) {
+        // No object has such a name, and a server may resolve it to another URL. Leaving the dependent alone is the safe choice.
         return Ok(OwnerState::Unknown);
     }
 

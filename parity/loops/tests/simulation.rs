@@ -85,6 +85,14 @@ fn preemptors_whose_victim_is_refused_do_not_displace_each_other_for_ever() {
 }
 
 #[test]
+fn the_dependents_of_an_owner_with_an_odd_name_are_collected() {
+    let (passed, output) = simulate_each_version(&["--seed=49", "--emulated-version=1.36", "--verbose"]);
+
+    assert!(passed, "{output}");
+    assert!(output.contains("generic-garbage-collector removes PodDisruptionBudget Team #1"), "find another seed");
+}
+
+#[test]
 fn a_seed_replays_exactly() {
     for seed in ["--seed=2", "--seed=12"] {
         let first = simulate(&[seed]);
