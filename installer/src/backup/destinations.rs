@@ -15,7 +15,8 @@ const BUCKET_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Only what differs from `running` is tried, so that a bucket that is down blocks no other change.
 pub async fn check_changed(running: &Machine, edited: &Machine) -> Result<()> {
-    let (before, after) = (&running.config.backup, &edited.config.backup);
+    let before = &running.config.backup;
+    let after = &edited.config.backup;
 
     if after.recipients != before.recipients && !after.recipients.is_empty() {
         let recipients = after.recipients.iter().map(|recipient| format!("--recipient={recipient}"));
@@ -25,7 +26,9 @@ pub async fn check_changed(running: &Machine, edited: &Machine) -> Result<()> {
     if after.directory != before.directory {
         Directory::of(edited).check_writable().await?;
     }
-    if let Some(s3) = after.s3.as_ref().filter(|_| after.s3 != before.s3) {
+    if let Some(s3) = &after.s3
+        && after.s3 != before.s3
+    {
         within(BUCKET_TIMEOUT, Bucket::open(s3)?.check_writable()).await.context("backup.s3")?;
     }
     Ok(())

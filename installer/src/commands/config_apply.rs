@@ -86,7 +86,8 @@ pub(super) async fn apply(machine: &Machine, flags: RolloutFlags, check_args: Ch
 
 /// Whether a setting has changed that this master has for itself, and does not share.
 fn has_own_edit(running: &Machine, edited: &Machine, shared: &SharedConfig) -> Result<bool> {
-    let (before, mut after) = (shared_config::merged(running, shared)?, shared_config::merged(edited, shared)?);
+    let before = shared_config::merged(running, shared)?;
+    let mut after = shared_config::merged(edited, shared)?;
     after.args.node.clone_from(&before.args.node);
     Ok(before != after)
 }

@@ -68,7 +68,9 @@ pub fn failed_pulls(pods: &Value) -> Vec<FailedPull<'_>> {
             matches!(text(&container["state"]["waiting"]["reason"]), "ErrImagePull" | "ImagePullBackOff")
         });
 
-        if let Some(container) = failed.filter(|_| is_plain_name(node)) {
+        if let Some(container) = failed
+            && is_plain_name(node)
+        {
             by_node.entry(node).or_insert_with(|| FailedPull {
                 node,
                 pod: full_name(pod),

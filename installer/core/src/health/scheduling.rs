@@ -45,11 +45,13 @@ pub fn waiting(pods: &Value, now: Timestamp) -> Vec<Waiting<'_>> {
     let mut groups = BTreeMap::new();
     for pod in items(pods).filter(|pod| pod["metadata"]["deletionTimestamp"].is_null()) {
         let Some(unscheduled) = condition(pod, "PodScheduled", "False") else { continue };
-        let Some(since) = lasting(unscheduled, now).filter(|_| unscheduled["reason"] == "Unschedulable") else {
+        if unscheduled["reason"] != "Unschedulable" {
             continue;
-        };
+        }
+        let Some(since) = lasting(unscheduled, now) else { continue };
 
-        let (namespace, node_selector) = (text(&pod["metadata"]["namespace"]), node_selector(pod));
+        let namespace = text(&pod["metadata"]["namespace"]);
+        let node_selector = node_selector(pod);
         let group = groups.entry((namespace, node_selector.clone())).or_insert_with(|| Waiting {
             namespace,
             node_selector,
@@ -130,7 +132,7 @@ impl Waiting<'_> {
     }
 }
 
-/// From a list of Events with the reason `Preempted`. Whoever may write an Event chooses its text, so the node's name is checked.
+/// From a list of Events with the reason `Preempted`. Any writer of Events chooses the text, so the node's name is checked.
 pub fn last_preemption(events: &Value, now: Timestamp) -> Option<Preemption<'_>> {
     let message = text(&recent_events(events, now).pop()?["message"]);
     let (uid, node) = message.strip_prefix("Preempted by pod ")?.split_once(" on node ")?;
