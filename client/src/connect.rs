@@ -3,6 +3,7 @@
 //! A master can become unreachable (no packets), exit (reset) or hang (only its kernel responds). TCP keepalives detect the
 //! first and HTTP/2 pings the last, so even an idle watch fails over within seconds.
 
+use crate::kubeconfig_tls::kubeconfig_tls;
 use http::{HeaderValue, Method, Request, Response, Uri};
 use hyper_util::client::legacy::Builder;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
@@ -250,7 +251,9 @@ async fn kube_config(options: &ConnectOptions) -> Result<kube::Config, ConnectEr
 fn tls_config(options: &ConnectOptions, config: &kube::Config) -> Result<ClientConfig, ConnectError> {
     let mut tls = match &options.tls {
         Some(tls) => ClientConfig::clone(tls),
-        None => config.rustls_client_config().map_err(|error| ConnectError::Settings(Box::new(error)))?,
+        None => {
+            kubeconfig_tls(config).map_err(|error| ConnectError::Settings(Box::new(kube::Error::Service(error))))?
+        }
     };
 
     if let Some((cert, key)) = certificate_files(options, &config.auth_info) {

@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 mod adaptive_timeout;
+pub mod aws_http;
 pub mod balancer;
 pub mod bulk;
 pub mod cache;
@@ -26,6 +27,7 @@ mod identity;
 mod jitter;
 pub mod key;
 mod kubeconfig;
+mod kubeconfig_tls;
 mod last_failure;
 pub mod leadership;
 mod lease;

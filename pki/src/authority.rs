@@ -17,7 +17,6 @@ use crate::{Error, private_key::key_pair, signer::Signer};
 
 /// Certificates count as valid this long before they were made, so that hosts whose clocks lag accept them.
 const CLOCK_SKEW_ALLOWED: Duration = Duration::from_secs(5 * 60);
-/// An authority outlives every certificate that it will ever sign.
 const AUTHORITY_VALIDITY: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 /// What a certificate may be used for.
@@ -180,7 +179,7 @@ impl Authority {
         params.distinguished_name = subject(&request.common_name, request.organization.as_deref());
         params.subject_alt_names = alternative_names(&request.dns_names, &request.addresses)?;
         grant(&mut params, &request.usages);
-        set_validity(&mut params, request.validity, self.clock_skew);
+        self.set_validity(&mut params, request.validity);
 
         let certificate = self.signer.sign(params, &key, None)?;
         Ok(Issued { certificate_pem: format!("{certificate}{}", self.certificate_pem), key_pem: key.serialize_pem() })
@@ -194,7 +193,7 @@ impl Authority {
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::default();
         grant(&mut params, &[Usage::Client]);
-        set_validity(&mut params, validity, self.clock_skew);
+        self.set_validity(&mut params, validity);
 
         let certificate = self.signer.sign(params, &key, Some(&crate::signer::user_subject(name, groups)))?;
         Ok(Issued { certificate_pem: format!("{certificate}{}", self.certificate_pem), key_pem: key.serialize_pem() })
@@ -210,10 +209,19 @@ impl Authority {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::ExplicitNoCa;
         grant(&mut params, &options.usages);
-        set_validity(&mut params, options.validity, self.clock_skew);
+        self.set_validity(&mut params, options.validity);
 
         let certificate = crate::csr::sign(request_pem, params, &self.signer)?;
         Ok(format!("{certificate}{}", crate::csr::intermediates(&self.certificate_pem)?))
+    }
+
+    /// A certificate ends with its CA at the latest, as upstream's signer has it, so that its dates say when it stops working.
+    /// A CA that has already ended is no limit: masters need certificates to start with, and to rotate it.
+    fn set_validity(&self, params: &mut CertificateParams, validity: Duration) {
+        set_validity(params, validity, self.clock_skew);
+        if self.signer.not_after > SystemTime::now() {
+            params.not_after = params.not_after.min(self.signer.not_after.into());
+        }
     }
 }
 

@@ -25,8 +25,7 @@ impl ClientCa {
     /// # Errors
     /// The file is missing or malformed.
     pub fn load(path: &Path) -> Result<Self, Error> {
-        let policy = TlsPolicy::default();
-        Ok(Self(Arc::new(ClientVerifier::load(path, false, &policy, policy.provider()?)?)))
+        Ok(Self(Arc::new(ClientVerifier::load(path, false, &TlsPolicy::default())?)))
     }
 
     /// Whether `chain`, leaf first, is a currently valid client certificate of this CA.

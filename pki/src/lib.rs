@@ -9,19 +9,21 @@ mod certificate;
 mod client_ca;
 mod connect;
 mod csr;
+mod der;
 mod discovery;
 mod ecdsa;
 mod identity;
 mod keyring;
+mod leaf;
 mod master;
 mod origin;
-mod own_authority;
 mod policy;
 mod private_key;
 mod reload;
 mod renewal;
 mod revocation;
 mod revoked_clients;
+mod roots;
 mod rotating_pool;
 mod seal;
 mod signer;
@@ -44,12 +46,13 @@ pub use renewal::MasterCertificates;
 pub use revoked_clients::{REVOKED_CLIENTS_KEY, REVOKED_CLIENTS_PATH, RevokedClients, RevokedKey, RevokedUser};
 pub use rotating_pool::RotatingPool;
 pub use seal::{CipherError, random_key, seal, unseal};
-pub use tls::present_certificate_files;
 pub use tls::{
     ClientTls, ServerTls, client_config, client_config_from_pem, client_config_with, read_certificates, server_config,
-    server_config_with, system_client_config,
+    server_config_with, system_client_config, system_client_config_plus,
 };
+pub use tls::{present_certificate, present_certificate_files};
 pub use unverified::{self_signed_server_config, unverified_client_config, unverified_client_config_with};
+pub use verifier::ServerVerifier;
 
 use std::path::PathBuf;
 

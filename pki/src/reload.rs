@@ -12,12 +12,12 @@ use arc_swap::ArcSwap;
 use rustls::{
     SignatureScheme,
     client::ResolvesClientCert,
-    pki_types::{PrivateKeyDer, pem::PemObject as _},
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
     server::{ClientHello, ResolvesServerCert},
-    sign::CertifiedKey,
+    sign::{CertifiedKey, SigningKey},
 };
 
-use crate::{Error, tls::read_certificates};
+use crate::{Error, leaf::Leaf, tls::read_certificates};
 
 /// A file's modification time, length and inode; the inode detects a replacement within the clock's resolution.
 type Stamp = Option<(SystemTime, u64, u64)>;
@@ -128,7 +128,12 @@ fn read_key(certificate: &Path, key: &Path) -> Result<CertifiedKey, Error> {
     let private = fs::read(key).map_err(|e| Error::file(key, e))?;
     let private = PrivateKeyDer::from_pem_slice(&private).map_err(|e| Error::malformed(key, e))?;
     let signing = rustls::crypto::ring::sign::any_supported_type(&private).map_err(|e| Error::malformed(key, e))?;
-    let certified = CertifiedKey::new(chain, signing);
-    certified.keys_match().map_err(|_| Error::malformed(certificate, "does not belong to its private key"))?;
-    Ok(certified)
+    certified(chain, signing).ok_or_else(|| Error::malformed(certificate, "does not belong to its private key"))
+}
+
+/// `None` unless the chain begins with the key's certificate.
+pub(crate) fn certified(chain: Vec<CertificateDer<'static>>, key: Arc<dyn SigningKey>) -> Option<CertifiedKey> {
+    let leaf = Leaf::of(chain.first()?).for_webpki().clone().into_owned();
+    CertifiedKey::new(vec![leaf], key.clone()).keys_match().ok()?;
+    Some(CertifiedKey::new(chain, key))
 }

@@ -129,10 +129,16 @@ impl MasterCertificates {
         let found = self.summary(leaf.stem)?;
         let addresses = leaf.request.addresses.iter().map(ToString::to_string);
         let names: BTreeSet<_> = leaf.request.dns_names.iter().cloned().chain(addresses).collect();
-        Ok(found.issuer == self.summary(leaf.authority)?.subject
+
+        // A renewal, and the restart that it takes, would not make such a certificate last longer.
+        let authority = self.summary(leaf.authority)?;
+        let ends_with_authority = found.not_after_unix_seconds == authority.not_after_unix_seconds
+            && now_unix_seconds <= found.not_after_unix_seconds;
+
+        Ok(found.issuer == authority.subject
             && found.alternative_names == names
             && found.not_before_unix_seconds <= now_unix_seconds
-            && !found.is_due_for_renewal(now_unix_seconds))
+            && (ends_with_authority || !found.is_due_for_renewal(now_unix_seconds)))
     }
 
     fn issue(&self, leaf: &Leaf) -> Result<(), Error> {
@@ -183,5 +189,30 @@ mod tests {
         assert!(MasterCertificates::new(dir.path(), &names, &["api.example.com".into()]).needs_renewal(now));
         fs::copy(dir.path().join("admin.key"), dir.path().join("scheduler.key")).unwrap();
         assert!(due(0), "a key does not belong to its certificate");
+    }
+
+    #[test]
+    fn certificates_end_with_their_ca_and_are_then_not_renewed_in_vain() {
+        let dir = tempfile::tempdir().unwrap();
+        ClusterAuthorities::load_or_create(dir.path()).unwrap();
+        let key = rcgen::KeyPair::generate().unwrap();
+        let mut params = rcgen::CertificateParams::default();
+        params.not_after = (std::time::SystemTime::now() + Duration::from_hours(50 * 24)).into();
+        fs::write(dir.path().join("ca.crt"), params.self_signed(&key).unwrap().pem()).unwrap();
+        fs::write(dir.path().join("ca.key"), key.serialize_pem()).unwrap();
+
+        let names =
+            MasterNames { host: "m1".into(), addresses: vec![], api_addresses: vec![], cluster_domain: "a".into() };
+        let certificates = MasterCertificates::new(dir.path(), &names, &[]);
+        certificates.issue_all().unwrap();
+        let end = certificates.summary("ca").unwrap().not_after_unix_seconds;
+        assert_eq!(certificates.summary("admin").unwrap().not_after_unix_seconds, end);
+        assert_eq!([end - DAY_SECONDS, end + 1].map(|now| certificates.needs_renewal(now)), [false, true]);
+
+        let authority = Authority::load(&dir.path().join("ca.crt"), &dir.path().join("ca.key")).unwrap();
+        let request = crate::KeyAndRequest::generate("jo", None, &[], &[]).unwrap().request_pem;
+        let signed =
+            authority.sign_csr(&request, &crate::SignOptions { usages: vec![Usage::Client], validity: VALIDITY });
+        assert_eq!(CertificateSummary::from_pem(&signed.unwrap()).unwrap().not_after_unix_seconds, end);
     }
 }

@@ -3,6 +3,8 @@
 //! rcgen holds a name as a map by attribute type. It would drop all but the last `DC=` of a CA, whose certificates then do not
 //! verify, and all but the last `O=` of a user, each of which is a group. So the names in its draft are replaced before signing.
 
+use std::time::SystemTime;
+
 use rcgen::{Certificate, CertificateParams, Issuer, KeyIdMethod, KeyPair, PublicKeyData, SigningKey as _};
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 use x509_parser::{
@@ -10,9 +12,12 @@ use x509_parser::{
     prelude::{FromDer as _, X509Certificate},
 };
 
-use crate::{Error, certificate_pem, csr::parse_error};
+use crate::{
+    Error, certificate_pem,
+    csr::parse_error,
+    der::{SEQUENCE, elements, encode},
+};
 
-const SEQUENCE: u8 = 0x30;
 const BIT_STRING: u8 = 0x03;
 /// Positions in a v3 TBSCertificate (RFC 5280, 4.1).
 const ISSUER_INDEX: usize = 3;
@@ -25,6 +30,8 @@ pub(crate) struct Signer {
     issuer: Issuer<'static, KeyPair>,
     name: Vec<u8>,
     has_certified_key: bool,
+    /// When the CA ends.
+    pub not_after: SystemTime,
 }
 
 impl Signer {
@@ -41,7 +48,12 @@ impl Signer {
         }
 
         let has_certified_key = *certificate.public_key().subject_public_key.data == *key.der_bytes();
-        Ok(Self { issuer: Issuer::new(params, key), name: certificate.subject().as_raw().to_vec(), has_certified_key })
+        Ok(Self {
+            issuer: Issuer::new(params, key),
+            name: certificate.subject().as_raw().to_vec(),
+            has_certified_key,
+            not_after: certificate.validity().not_after.to_datetime().into(),
+        })
     }
 
     pub(crate) fn key(&self) -> &KeyPair {
@@ -108,33 +120,6 @@ pub(crate) fn user_subject(user: &str, groups: &[String]) -> Vec<u8> {
     let mut name: Vec<u8> = groups.iter().flat_map(|group| attribute(ORGANIZATION, group)).collect();
     name.extend(attribute(COMMON_NAME, user));
     encode(SEQUENCE, &name)
-}
-
-/// The lengths of the header and of the content of the DER value that `der` begins with.
-fn lengths(der: &[u8]) -> Option<(usize, usize)> {
-    let first = usize::from(*der.get(1)?);
-    let Some(count) = first.checked_sub(0x80) else { return Some((2, first)) };
-    Some((2 + count, der.get(2..2 + count)?.iter().fold(0, |length, byte| length << 8 | usize::from(*byte))))
-}
-
-/// The encoded elements of a DER sequence.
-fn elements(sequence: &[u8]) -> Option<Vec<&[u8]>> {
-    let mut rest = sequence.get(lengths(sequence)?.0..)?;
-    let mut elements = Vec::new();
-    while !rest.is_empty() {
-        let (header, content) = lengths(rest)?;
-        let (element, after) = rest.split_at_checked(header + content)?;
-        elements.push(element);
-        rest = after;
-    }
-    Some(elements)
-}
-
-fn encode(tag: u8, content: &[u8]) -> Vec<u8> {
-    let length = content.len().to_be_bytes();
-    let digits = &length[length.iter().position(|byte| *byte != 0).unwrap_or(length.len() - 1)..];
-    let long_form = (content.len() >= 0x80).then_some(0x80 | digits.len() as u8);
-    [&[tag], long_form.as_slice(), digits, content].concat()
 }
 
 #[cfg(test)]

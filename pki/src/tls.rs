@@ -7,16 +7,18 @@ use std::{
 };
 
 use rustls::{
-    ClientConfig, RootCertStore, ServerConfig,
-    crypto::{CryptoProvider, ring},
-    pki_types::{CertificateDer, pem::PemObject as _},
+    ClientConfig, ServerConfig,
+    crypto::ring::sign::any_supported_type,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
     server::NoServerSessionStorage,
+    sign::SingleCertAndKey,
 };
 
 use crate::{
     Error,
     policy::TlsPolicy,
-    reload::ReloadingKey,
+    reload::{ReloadingKey, certified},
+    roots::Roots,
     verifier::{ClientVerifier, ServerVerifier},
 };
 
@@ -61,14 +63,13 @@ pub fn server_config(tls: &ServerTls) -> Result<Arc<ServerConfig>, Error> {
 /// # Errors
 /// As [`server_config`], or the policy cannot be satisfied.
 pub fn server_config_with(tls: &ServerTls, policy: &TlsPolicy) -> Result<Arc<ServerConfig>, Error> {
-    let provider = policy.provider()?;
-    let builder = ServerConfig::builder_with_provider(provider.clone())
+    let builder = ServerConfig::builder_with_provider(policy.provider()?)
         .with_protocol_versions(&policy.versions()?)
         .map_err(Error::Tls)?;
     let builder = match &tls.client_ca {
         None => builder.with_no_client_auth(),
         Some(ca) => {
-            let verifier = ClientVerifier::load(ca, tls.require_client_cert, policy, provider)?;
+            let verifier = ClientVerifier::load(ca, tls.require_client_cert, policy)?;
             builder.with_client_cert_verifier(Arc::new(verifier))
         }
     };
@@ -96,7 +97,7 @@ pub fn client_config(tls: &ClientTls) -> Result<Arc<ClientConfig>, Error> {
 /// # Errors
 /// As [`client_config`], or the policy cannot be satisfied.
 pub fn client_config_with(tls: &ClientTls, policy: &TlsPolicy) -> Result<Arc<ClientConfig>, Error> {
-    let verifier = ServerVerifier::load(&tls.ca, policy, policy.provider()?)?;
+    let verifier = ServerVerifier::load(&tls.ca, policy)?;
     client_config_of(verifier, tls.cert.as_deref().zip(tls.key.as_deref()), &tls.alpn, policy)
 }
 
@@ -110,7 +111,25 @@ pub fn system_client_config(
     alpn: &[Vec<u8>],
     policy: &TlsPolicy,
 ) -> Result<Arc<ClientConfig>, Error> {
-    client_config_of(ServerVerifier::of_system(policy, policy.provider()?)?, own, alpn, policy)
+    let roots = Roots::of_system();
+    if roots.is_empty() {
+        return Err(Error::Policy("no system CA certificates found; set SSL_CERT_FILE or SSL_CERT_DIR".to_owned()));
+    }
+    client_config_of(ServerVerifier::of(roots, policy)?, own, alpn, policy)
+}
+
+/// A client configuration without a client certificate that trusts the system's CAs, if it has any, and those of each PEM bundle.
+///
+/// # Errors
+/// A bundle holds no certificate.
+pub fn system_client_config_plus(bundles: &[Vec<u8>]) -> Result<Arc<ClientConfig>, Error> {
+    let mut roots = Roots::of_system();
+    for bundle in bundles {
+        roots.extend(Roots::of_pem(bundle)?);
+    }
+
+    let policy = TlsPolicy::default();
+    client_config_of(ServerVerifier::of(roots, &policy)?, None, &[], &policy)
 }
 
 fn client_config_of(
@@ -122,7 +141,7 @@ fn client_config_of(
     let builder = ClientConfig::builder_with_provider(policy.provider()?)
         .with_protocol_versions(&policy.versions()?)
         .map_err(Error::Tls)?
-        // Not dangerous: it is rustls's own verifier, rebuilt when the CAs change.
+        // Not dangerous: the verifier is webpki's, as rustls's own is.
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
     let mut config = builder.with_no_client_auth();
@@ -144,18 +163,29 @@ pub fn present_certificate_files(config: &mut ClientConfig, cert: &Path, key: &P
     Ok(())
 }
 
+/// Makes each connection present this certificate.
+///
+/// # Errors
+/// [`Error::Parse`] if either is malformed, or the key is not the certificate's.
+pub fn present_certificate(config: &mut ClientConfig, cert_pem: &[u8], key_pem: &[u8]) -> Result<(), Error> {
+    let invalid = |reason: &str| Error::Parse(reason.to_owned());
+    let chain =
+        CertificateDer::pem_slice_iter(cert_pem).collect::<Result<_, _>>().map_err(|_| invalid("invalid PEM"))?;
+    let key = PrivateKeyDer::from_pem_slice(key_pem).map_err(|_| invalid("its private key is not PEM"))?;
+
+    let pair =
+        certified(chain, any_supported_type(&key)?).ok_or_else(|| invalid("it does not belong to its private key"))?;
+    config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(pair));
+    Ok(())
+}
+
 /// A client configuration without a client certificate that trusts the authorities in `ca_pem`.
 ///
 /// # Errors
 /// [`Error::Parse`] if there is no certificate in it.
 pub fn client_config_from_pem(ca_pem: &str, alpn: Vec<Vec<u8>>) -> Result<Arc<ClientConfig>, Error> {
-    let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(ca_pem.as_bytes()) {
-        roots.add(certificate.map_err(|e| Error::Parse(e.to_string()))?).map_err(Error::Tls)?;
-    }
-    let mut config = client_builder()?.with_root_certificates(roots).with_no_client_auth();
-    config.alpn_protocols = alpn;
-    Ok(Arc::new(config))
+    let policy = TlsPolicy::default();
+    client_config_of(ServerVerifier::of(Roots::of_pem(ca_pem.as_bytes())?, &policy)?, None, &alpn, &policy)
 }
 
 /// Every certificate of a PEM file, in order.
@@ -170,12 +200,4 @@ pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Er
         return Err(Error::malformed(path, "holds no certificate"));
     }
     Ok(certificates)
-}
-
-fn client_builder() -> Result<rustls::ConfigBuilder<ClientConfig, rustls::WantsVerifier>, Error> {
-    ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().map_err(Error::Tls)
-}
-
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
 }

@@ -5,21 +5,19 @@ use std::{path::Path, sync::Arc};
 use rustls::{
     ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature},
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject as _},
 };
 
-use crate::{Authority, CertificateRequest, TlsPolicy, tls::present_certificate_files};
+use crate::{Authority, CertificateRequest, PROVIDER, TlsPolicy, tls::present_certificate_files, verifier};
 
 /// A client configuration that accepts any certificate whose key the server holds. For four uses only: fetching a chain
 /// that is checked against a hash before anything is sent; probes, which upstream does not verify either (kubernetes
 /// `pkg/probe/http/http.go`); store peers under `--peer-auto-tls`; and kubelets under `--kubelet-insecure-tls`.
 pub fn unverified_client_config() -> Arc<ClientConfig> {
-    let provider = Arc::new(ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider.clone())
+    let builder = ClientConfig::builder_with_provider(PROVIDER.clone())
         .with_safe_default_protocol_versions()
         .expect("ring supports the default protocol versions");
-    Arc::new(builder.dangerous().with_custom_certificate_verifier(Arc::new(Unverified(provider))).with_no_client_auth())
+    Arc::new(builder.dangerous().with_custom_certificate_verifier(Arc::new(Unverified)).with_no_client_auth())
 }
 
 /// As [`unverified_client_config`], presenting `own`, a certificate and key that reload.
@@ -62,7 +60,7 @@ pub fn self_signed_server_config(
 }
 
 #[derive(Debug)]
-struct Unverified(Arc<CryptoProvider>);
+struct Unverified;
 
 impl ServerCertVerifier for Unverified {
     fn verify_server_cert(
@@ -82,7 +80,7 @@ impl ServerCertVerifier for Unverified {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, cert, dss, &self.0.signature_verification_algorithms)
+        verifier::verify_tls12_signature(message, cert, dss)
     }
 
     fn verify_tls13_signature(
@@ -91,10 +89,10 @@ impl ServerCertVerifier for Unverified {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, cert, dss, &self.0.signature_verification_algorithms)
+        verifier::verify_tls13_signature(message, cert, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
+        verifier::supported_schemes()
     }
 }

@@ -3,23 +3,21 @@
 use std::{path::Path, sync::Arc};
 
 use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error as TlsError, RootCertStore, SignatureScheme,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error as TlsError, SignatureScheme,
     client::{
-        WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_name,
     },
-    crypto::CryptoProvider,
+    crypto,
     pki_types::{CertificateDer, ServerName, UnixTime},
     server::{
-        ParsedCertificate, WebPkiClientVerifier,
+        ParsedCertificate,
         danger::{ClientCertVerified, ClientCertVerifier},
     },
 };
 
 use crate::{
-    Error, Identity, TlsPolicy, Usage, own_authority::Trusted, read_certificates, reload::Reloading,
-    revocation::Revoked,
+    Error, Identity, PROVIDER, TlsPolicy, Usage, leaf::Leaf, reload::Reloading, revocation::Revoked, roots::Roots,
 };
 
 /// Names of which a certificate must have one, if any are configured. As in etcd they apply to outgoing connections too
@@ -41,13 +39,13 @@ impl AllowedNames {
         })
     }
 
-    fn check(&self, end_entity: &CertificateDer<'_>) -> Result<(), TlsError> {
+    fn check(&self, leaf: &Leaf<'_>) -> Result<(), TlsError> {
         if self.common_names.is_empty() && self.host_names.is_empty() {
             return Ok(());
         }
 
-        let identity = Identity::from_der(end_entity).map_err(|_| CertificateError::BadEncoding)?;
-        let parsed = ParsedCertificate::try_from(end_entity)?;
+        let identity = Identity::from_der(leaf.original).map_err(|_| CertificateError::BadEncoding)?;
+        let parsed = ParsedCertificate::try_from(leaf.for_webpki())?;
         let named = self.common_names.contains(&identity.common_name)
             || self.host_names.iter().any(|name| verify_server_name(&parsed, name).is_ok());
         if !named {
@@ -61,46 +59,59 @@ impl AllowedNames {
     }
 }
 
-/// Reads a CA bundle, as certificates and as a rustls root store.
-fn read_authorities(path: &Path) -> Result<(Vec<CertificateDer<'static>>, Arc<RootCertStore>), Error> {
-    let authorities = read_certificates(path)?;
-    let mut roots = RootCertStore::empty();
-    for certificate in &authorities {
-        roots.add(certificate.clone()).map_err(|error| Error::malformed(path, error))?;
-    }
-    Ok((authorities, Arc::new(roots)))
+pub(crate) fn verify_tls12_signature(
+    message: &[u8],
+    cert: &CertificateDer<'_>,
+    dss: &DigitallySignedStruct,
+) -> Result<HandshakeSignatureValid, TlsError> {
+    crypto::verify_tls12_signature(
+        message,
+        Leaf::of(cert).for_webpki(),
+        dss,
+        &PROVIDER.signature_verification_algorithms,
+    )
+}
+
+pub(crate) fn verify_tls13_signature(
+    message: &[u8],
+    cert: &CertificateDer<'_>,
+    dss: &DigitallySignedStruct,
+) -> Result<HandshakeSignatureValid, TlsError> {
+    crypto::verify_tls13_signature(
+        message,
+        Leaf::of(cert).for_webpki(),
+        dss,
+        &PROVIDER.signature_verification_algorithms,
+    )
+}
+
+pub(crate) fn supported_schemes() -> Vec<SignatureScheme> {
+    PROVIDER.signature_verification_algorithms.supported_schemes()
+}
+
+fn reloading_roots(ca: &Path) -> Result<Reloading<Roots>, Error> {
+    let path = ca.to_owned();
+    Reloading::new(vec![ca.to_owned()], move || Roots::read(&path).map(Arc::new))
 }
 
 /// Verifies clients.
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
-    inner: Reloading<Trusted<dyn ClientCertVerifier>>,
+    roots: Reloading<Roots>,
     revoked: Option<Reloading<Revoked>>,
     is_required: bool,
     allowed: AllowedNames,
 }
 
 impl ClientVerifier {
-    pub fn load(
-        ca: &Path,
-        is_required: bool,
-        policy: &TlsPolicy,
-        provider: Arc<CryptoProvider>,
-    ) -> Result<Self, Error> {
-        let path = ca.to_owned();
-        let read = move || {
-            let (authorities, roots) = read_authorities(&path)?;
-            let builder = WebPkiClientVerifier::builder_with_provider(roots, provider.clone());
-            let chains = builder.build().map_err(|error| Error::malformed(&path, error))?;
-            Ok(Arc::new(Trusted::new(authorities, chains)))
-        };
+    pub fn load(ca: &Path, is_required: bool, policy: &TlsPolicy) -> Result<Self, Error> {
         let revoked = policy.crl.clone().map(|crl| {
             let files = vec![crl.clone()];
             Reloading::new(files, move || Revoked::read(&crl).map(Arc::new))
         });
 
         Ok(Self {
-            inner: Reloading::new(vec![ca.to_owned()], read)?,
+            roots: reloading_roots(ca)?,
             revoked: revoked.transpose()?,
             is_required,
             allowed: AllowedNames::of(policy)?,
@@ -124,12 +135,8 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, TlsError> {
-        let trusted = self.inner.get();
-        let verified = if trusted.includes(end_entity, Usage::Client, now)? {
-            ClientCertVerified::assertion()
-        } else {
-            trusted.chains.verify_client_cert(end_entity, intermediates, now)?
-        };
+        let leaf = Leaf::of(end_entity);
+        self.roots.get().verify(&leaf, intermediates, Usage::Client, now)?;
 
         if let Some(revoked) = &self.revoked {
             let revoked = revoked.get();
@@ -137,8 +144,8 @@ impl ClientCertVerifier for ClientVerifier {
                 revoked.check(certificate)?;
             }
         }
-        self.allowed.check(end_entity)?;
-        Ok(verified)
+        self.allowed.check(&leaf)?;
+        Ok(ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -147,7 +154,7 @@ impl ClientCertVerifier for ClientVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, TlsError> {
-        self.inner.get().chains.verify_tls12_signature(message, cert, dss)
+        verify_tls12_signature(message, cert, dss)
     }
 
     fn verify_tls13_signature(
@@ -156,55 +163,41 @@ impl ClientCertVerifier for ClientVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, TlsError> {
-        self.inner.get().chains.verify_tls13_signature(message, cert, dss)
+        verify_tls13_signature(message, cert, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.inner.get().chains.supported_verify_schemes()
+        supported_schemes()
     }
 }
 
 /// Verifies servers.
 #[derive(Debug)]
-pub(crate) struct ServerVerifier {
-    inner: Reloading<Trusted<WebPkiServerVerifier>>,
+pub struct ServerVerifier {
+    roots: Reloading<Roots>,
     allowed: AllowedNames,
 }
 
 impl ServerVerifier {
-    pub fn load(ca: &Path, policy: &TlsPolicy, provider: Arc<CryptoProvider>) -> Result<Self, Error> {
-        let path = ca.to_owned();
-        let read = move || {
-            let (authorities, roots) = read_authorities(&path)?;
-            let builder = WebPkiServerVerifier::builder_with_provider(roots, provider.clone());
-            let chains = builder.build().map_err(|error| Error::malformed(&path, error))?;
-            Ok(Arc::new(Trusted::new(authorities, chains)))
-        };
-        Ok(Self { inner: Reloading::new(vec![ca.to_owned()], read)?, allowed: AllowedNames::of(policy)? })
+    /// Trusts the CAs of a file, which reloads.
+    ///
+    /// # Errors
+    /// The file is missing or malformed.
+    pub fn load(ca: &Path, policy: &TlsPolicy) -> Result<Self, Error> {
+        Ok(Self { roots: reloading_roots(ca)?, allowed: AllowedNames::of(policy)? })
     }
 
-    /// Trusts the system's CAs, read once, as Go does (`crypto/x509`, `SystemCertPool`).
-    pub fn of_system(policy: &TlsPolicy, provider: Arc<CryptoProvider>) -> Result<Self, Error> {
-        let read = move || {
-            let found = rustls_native_certs::load_native_certs();
-            for error in &found.errors {
-                tracing::warn!(%error, "failed to read some of the system's CA certificates");
-            }
+    /// Trusts these CAs.
+    ///
+    /// # Errors
+    /// The policy allows a host name that is none.
+    pub fn trusting(authorities: Vec<CertificateDer<'static>>, policy: &TlsPolicy) -> Result<Self, Error> {
+        Self::of(Roots::of_usable(authorities), policy)
+    }
 
-            let mut roots = RootCertStore::empty();
-            // A system bundle may hold certificates that rustls cannot parse.
-            roots.add_parsable_certificates(found.certs.iter().cloned());
-            if roots.is_empty() {
-                return Err(Error::Policy(
-                    "no system CA certificates found; set SSL_CERT_FILE or SSL_CERT_DIR".to_owned(),
-                ));
-            }
-
-            let builder = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone());
-            let chains = builder.build().map_err(|error| Error::Policy(error.to_string()))?;
-            Ok(Arc::new(Trusted::new(found.certs, chains)))
-        };
-        Ok(Self { inner: Reloading::new(Vec::new(), read)?, allowed: AllowedNames::of(policy)? })
+    pub(crate) fn of(roots: Roots, policy: &TlsPolicy) -> Result<Self, Error> {
+        let roots = Arc::new(roots);
+        Ok(Self { roots: Reloading::new(Vec::new(), move || Ok(roots.clone()))?, allowed: AllowedNames::of(policy)? })
     }
 }
 
@@ -214,19 +207,15 @@ impl ServerCertVerifier for ServerVerifier {
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
+        _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, TlsError> {
-        let trusted = self.inner.get();
-        let verified = if trusted.includes(end_entity, Usage::Server, now)? {
-            verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
-            ServerCertVerified::assertion()
-        } else {
-            trusted.chains.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)?
-        };
+        let leaf = Leaf::of(end_entity);
+        self.roots.get().verify(&leaf, intermediates, Usage::Server, now)?;
+        verify_server_name(&ParsedCertificate::try_from(leaf.for_webpki())?, server_name)?;
 
-        self.allowed.check(end_entity)?;
-        Ok(verified)
+        self.allowed.check(&leaf)?;
+        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -235,7 +224,7 @@ impl ServerCertVerifier for ServerVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, TlsError> {
-        self.inner.get().chains.verify_tls12_signature(message, cert, dss)
+        verify_tls12_signature(message, cert, dss)
     }
 
     fn verify_tls13_signature(
@@ -244,10 +233,10 @@ impl ServerCertVerifier for ServerVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, TlsError> {
-        self.inner.get().chains.verify_tls13_signature(message, cert, dss)
+        verify_tls13_signature(message, cert, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.inner.get().chains.supported_verify_schemes()
+        supported_schemes()
     }
 }

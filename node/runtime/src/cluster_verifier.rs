@@ -15,55 +15,43 @@ use std::{
 };
 
 use rustls::{
-    ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
-    client::{
-        WebPkiServerVerifier,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    },
-    crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature},
+    ClientConfig, DigitallySignedStruct, SignatureScheme,
+    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 use xebec_machine::files::write_atomically;
 use xebec_node_core::cluster_id::{self, ClusterId};
-use xebec_pki::{CertificateSummary, read_certificates};
+use xebec_pki::{CertificateSummary, ServerVerifier, TlsPolicy};
 
 use crate::error::Error;
 
 /// TLS settings, without a client certificate, that accept only masters of the node's own cluster.
-pub(crate) fn client_config(ca_file: PathBuf, data_dir: &Path) -> Result<Arc<ClientConfig>, Error> {
-    let builder = ClientConfig::builder();
-    let verifier = ClusterVerifier::load(ca_file, data_dir, builder.crypto_provider().clone())?;
+pub(crate) fn client_config(ca_file: &Path, data_dir: &Path) -> Result<Arc<ClientConfig>, Error> {
+    let verifier = ClusterVerifier::load(ca_file, data_dir)?;
 
-    // Not dangerous: it adds a condition to rustls's own verifier.
-    Ok(Arc::new(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth()))
+    // Not dangerous: it adds a condition to the usual verifier.
+    Ok(Arc::new(
+        ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth(),
+    ))
 }
 
 #[derive(Debug)]
 struct ClusterVerifier {
-    ca_file: PathBuf,
+    chains: ServerVerifier,
     id_file: PathBuf,
     own: OnceLock<ClusterId>,
-    provider: Arc<CryptoProvider>,
 }
 
 impl ClusterVerifier {
-    fn load(ca_file: PathBuf, data_dir: &Path, provider: Arc<CryptoProvider>) -> Result<Self, Error> {
+    fn load(ca_file: &Path, data_dir: &Path) -> Result<Self, Error> {
         let id_file = data_dir.join(cluster_id::FILE);
         let recorded = match fs::read(&id_file) {
             Ok(content) => ClusterId::parse(&String::from_utf8_lossy(&content)),
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             Err(error) => return Err(Error::io(id_file.display().to_string(), error)),
         };
-        Ok(Self { ca_file, id_file, own: recorded.map_or_else(OnceLock::new, OnceLock::from), provider })
-    }
-
-    /// The file is read for each handshake, since a rotation replaces it. A node makes few.
-    fn ca_verifier(&self) -> Result<Arc<WebPkiServerVerifier>, rustls::Error> {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(read_certificates(&self.ca_file).map_err(handshake_error)?);
-        WebPkiServerVerifier::builder_with_provider(Arc::new(roots), self.provider.clone())
-            .build()
-            .map_err(handshake_error)
+        let chains = ServerVerifier::load(ca_file, &TlsPolicy::default())?;
+        Ok(Self { chains, id_file, own: recorded.map_or_else(OnceLock::new, OnceLock::from) })
     }
 
     fn record(&self, id: &ClusterId) {
@@ -83,8 +71,7 @@ impl ServerCertVerifier for ClusterVerifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let verified =
-            self.ca_verifier()?.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
+        let verified = self.chains.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
         let certificate = CertificateSummary::from_der(end_entity).map_err(handshake_error)?;
         let Some(served) = ClusterId::in_names(&certificate.alternative_names) else { return verified };
 
@@ -105,7 +92,7 @@ impl ServerCertVerifier for ClusterVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
+        self.chains.verify_tls12_signature(message, cert, dss)
     }
 
     fn verify_tls13_signature(
@@ -114,11 +101,11 @@ impl ServerCertVerifier for ClusterVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
+        self.chains.verify_tls13_signature(message, cert, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
+        self.chains.supported_verify_schemes()
     }
 }
 
@@ -163,8 +150,7 @@ mod tests {
     }
 
     fn start(dir: &TempDir) -> ClusterVerifier {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        ClusterVerifier::load(Identities::new(dir.path()).unwrap().ca(), dir.path(), provider).unwrap()
+        ClusterVerifier::load(&Identities::new(dir.path()).unwrap().ca(), dir.path()).unwrap()
     }
 
     fn meet(verifier: &ClusterVerifier, authority: &Authority, cluster: Option<ClusterId>) -> Result<(), String> {
@@ -219,7 +205,7 @@ mod tests {
         }
         assert_eq!(verifier.own.get(), None);
 
-        fs::write(&verifier.ca_file, next.certificate_pem()).unwrap();
+        write_atomically(&Identities::new(dir.path()).unwrap().ca(), next.certificate_pem(), 0o644).unwrap();
         meet(&verifier, &next, Some(id("a"))).unwrap();
     }
 }

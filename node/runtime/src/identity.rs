@@ -61,15 +61,18 @@ pub(crate) async fn load(
         })?;
         bootstrap::discover_ca(&identities, servers, hash, stop).await?;
     }
+    if stop.is_cancelled() {
+        return Ok(None);
+    }
 
     let base = ConnectOptions {
         servers: servers.to_vec(),
-        tls: Some(cluster_verifier::client_config(identities.ca(), data_dir)?),
+        tls: Some(cluster_verifier::client_config(&identities.ca(), data_dir)?),
         component: "node".into(),
         ..Default::default()
     };
     let csr = CsrSpec::client(name);
-    if !stop.is_cancelled() && !identities.is_good(csr.stem, &csr.common_name()) {
+    if !identities.is_good(csr.stem, &csr.common_name()) {
         let token = sources.token.ok_or_else(|| {
             Error::flag("token", "required on a node's first start, to request its client certificate")
         })?;

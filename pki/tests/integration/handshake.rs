@@ -30,7 +30,7 @@ fn server_tls(dir: &Path) -> ServerTls {
 }
 
 /// Shakes hands once; what the server learned of the client, or why it failed.
-async fn shake_hands(server: ServerTls, client: ClientTls) -> Result<Identity, String> {
+pub(crate) async fn shake_hands(server: ServerTls, client: ClientTls) -> Result<Identity, String> {
     let acceptor = tokio_rustls::TlsAcceptor::from(server_config(&server).unwrap());
     let connector = tokio_rustls::TlsConnector::from(client_config(&client).unwrap());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

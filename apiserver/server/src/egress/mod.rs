@@ -6,7 +6,6 @@
 //! Pods outlive that agent, and while it is down another node's is asked.
 
 mod balancer;
-mod ca_leaf;
 mod connection;
 mod failed_calls;
 mod kubelet_check;

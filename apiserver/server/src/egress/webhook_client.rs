@@ -187,6 +187,9 @@ impl WebhookClient {
         timeout: Duration,
         response_bytes_max: usize,
     ) -> Result<Response<Bytes>, EgressError> {
+        // Web firewalls, such as AWS WAF with its core rules, reject a request without one.
+        request.headers_mut().entry(USER_AGENT).or_insert(http::HeaderValue::from_static("kube-apiserver"));
+
         let exchange = async {
             if let Some(balancer) = &self.balancer {
                 balancer.direct(&mut request).await;

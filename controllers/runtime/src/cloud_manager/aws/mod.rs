@@ -16,6 +16,7 @@ use anyhow::{Context as _, ensure};
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Node, Service};
 use object_store::aws::{AmazonS3Builder, AwsCredentialProvider};
 use xebec_client::Cache;
+use xebec_client::aws_http::AwsHttp;
 use xebec_controllers_core::cloud_manager::node::Instance;
 
 use super::{
@@ -32,19 +33,17 @@ pub(super) struct Aws {
     cluster_tag: String,
 }
 
+fn http() -> anyhow::Result<AwsHttp> {
+    Ok(AwsHttp::new(|name| std::env::var(name).ok())?)
+}
+
 impl Aws {
     pub(super) fn from_flags(flags: &Flags) -> anyhow::Result<Self> {
         let region = flags.aws_region.as_deref().context("the provider aws requires --aws-region")?;
         // The library offers its chain of credential sources only through a bucket, which is never contacted.
         let credentials = || {
-            anyhow::Ok(
-                AmazonS3Builder::from_env()
-                    .with_region(region)
-                    .with_bucket_name("unused")
-                    .build()?
-                    .credentials()
-                    .clone(),
-            )
+            let builder = AmazonS3Builder::from_env().with_http_connector(http()?).with_region(region);
+            anyhow::Ok(builder.with_bucket_name("unused").build()?.credentials().clone())
         };
         Self::new(region, flags.aws_endpoint.as_deref(), &flags.cluster_name, credentials)
     }
@@ -62,9 +61,7 @@ impl Aws {
             .map(|url| reqwest::Url::parse(url).ok().filter(|url| url.has_host() && url.scheme().starts_with("http")));
         let endpoint = endpoint.map(|url| url.context("--aws-endpoint is not an HTTP or HTTPS URL")).transpose()?;
 
-        // It fails only if a provider is installed already.
-        rustls::crypto::ring::default_provider().install_default().ok();
-        let http = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none()).build()?;
+        let http = http()?.builder().redirect(reqwest::redirect::Policy::none()).build()?;
         let credentials = credentials()?;
 
         let domain = if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
