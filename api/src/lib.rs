@@ -31,6 +31,7 @@ pub mod schema;
 pub mod selector;
 pub mod status;
 pub mod time;
+pub mod token_request;
 pub mod typed;
 pub mod url;
 pub mod version;

@@ -8,6 +8,7 @@ pub mod network_policy;
 pub mod node_labels;
 pub mod node_network;
 pub mod pod_cidr;
+pub mod pod_network;
 pub mod selector;
 pub mod taint;
 pub mod volume;

@@ -2,16 +2,20 @@
 //!
 //! A bootstrap token in `kube-system` is deleted at its `expiration`; an invalid time counts as past, as upstream.
 //!
-//! A ServiceAccount's Secret gets `namespace` and `token` if they are missing, and the current `ca.crt`. An existing
-//! token is never replaced, since clients hold it. The Secret is deleted if its ServiceAccount is gone or has another
+//! A ServiceAccount's Secret gets `namespace` and `token` if they are missing, and the current `ca.crt`. A token
+//! without an expiry is never replaced, since clients hold it. One that expires, as an external signer's, is replaced after four
+//! fifths of its life, and stays valid for the rest. The Secret is deleted if its ServiceAccount is gone or has another
 //! UID, so that a new ServiceAccount of the same name does not inherit it.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use base64::{Engine, engine::general_purpose::STANDARD};
+use base64::{
+    Engine,
+    engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
+};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{
     action::{Action, Target},
@@ -24,6 +28,8 @@ pub const BOOTSTRAP: &str = "bootstrap.kubernetes.io/token";
 pub const SERVICE_ACCOUNT: &str = "kubernetes.io/service-account-token";
 const ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
 const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
+/// A token's expiry is by the wall clock, and a timer's is not.
+const RENEWAL_CHECK_MAX: Duration = Duration::from_hours(24);
 
 /// What is seen of one Secret.
 #[derive(Debug)]
@@ -93,6 +99,19 @@ pub fn remove_reference(account: &ServiceAccount, secret_name: &str) -> Option<A
     (copy != *account).then(|| Action::update(&copy))
 }
 
+/// `None` unless the token expires and was issued for this Secret.
+fn renewal_time(secret: &Secret) -> Option<Timestamp> {
+    let payload = text(secret, "token")?.split('.').nth(1)?;
+    let claims: Value = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(payload).ok()?).ok()?;
+    if claims["kubernetes.io"]["secret"]["name"] != meta::name(secret) {
+        return None;
+    }
+
+    let end = claims["exp"].as_i64()?;
+    let lifetime = end.checked_sub(claims["iat"].as_i64()?)?;
+    Timestamp::from_second(end.checked_sub(lifetime / 5)?).ok()
+}
+
 fn fill(observed: &Observed) -> Vec<Action> {
     let secret = &*observed.secret;
     let Some(name) = account_name(secret) else { return Vec::new() };
@@ -109,9 +128,12 @@ fn fill(observed: &Observed) -> Vec<Action> {
     {
         data.insert("ca.crt".to_owned(), json!(STANDARD.encode(root)));
     }
-    let has_token = text(secret, "token").is_some();
+
+    let until_renewal = renewal_time(secret).map(|time| meta::until(observed.now, time));
+    let has_token = text(secret, "token").is_some() && until_renewal != Some(None);
     if has_token && data.is_empty() {
-        return Vec::new();
+        let wake = until_renewal.flatten().map(|after| Action::Wake { after: after.min(RENEWAL_CHECK_MAX) });
+        return Vec::from_iter(wake);
     }
 
     let uid = meta::uid(secret).to_owned();
@@ -161,6 +183,28 @@ mod tests {
                 account: has_account.then(|| parse(json!({ "metadata": { "uid": "u" } }))),
                 root_ca: Some("new".into()),
                 now: Timestamp::UNIX_EPOCH,
+            };
+            assert_eq!(printed(&reconcile(&observed)).concat(), expected);
+        }
+    }
+
+    #[test]
+    fn only_its_own_expiring_token_is_replaced_and_before_it_ends() {
+        let bound = |secret: &str| json!({ "iat": 0, "exp": 1000, "kubernetes.io": { "secret": { "name": secret } } });
+        for (claims, now, expected) in [
+            (bound("s"), 700, "wake after 100s"),
+            (bound("s"), 800, "fill token secrets s"),
+            (bound("other"), 2000, ""),
+            (json!({ "iss": "kubernetes/serviceaccount" }), 2000, ""),
+        ] {
+            let token = format!("header.{}.signature", URL_SAFE_NO_PAD.encode(claims.to_string()));
+            let metadata = json!({ "name": "s", "annotations": { ACCOUNT_NAME: "a" } });
+            let data = json!({ "token": STANDARD.encode(token), "namespace": "YQ==" });
+            let observed = Observed {
+                secret: parse(json!({ "metadata": metadata, "type": SERVICE_ACCOUNT, "data": data })),
+                account: Some(parse(json!({ "metadata": { "uid": "u" } }))),
+                root_ca: None,
+                now: Timestamp::from_second(now).unwrap(),
             };
             assert_eq!(printed(&reconcile(&observed)).concat(), expected);
         }

@@ -22,7 +22,7 @@ const WRITES_AT_ONCE_MAX: usize = bulk_wire::WRITES_MAX;
 const CONTROLLER_WRITES_AT_ONCE_MAX: usize = 6 * WRITES_AT_ONCE_MAX;
 /// Upstream's writes under its own name, which GitOps tools are told to ignore.
 const AGGREGATION_CONTROLLER: &str = "clusterrole-aggregation-controller";
-/// Life of a ServiceAccount token in a Secret, seconds: such tokens are meant to last as long as the Secret.
+/// The lifetime that a token Secret's token is asked for with, in case the API server signs none without an expiry.
 const SECRET_TOKEN_SECONDS: i64 = 10 * 365 * 24 * 3600;
 
 /// An expectation: a write that the caches must show before its key is reconciled again.
@@ -459,6 +459,7 @@ impl Executor {
         };
         let request = json!({
             "apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest",
+            "metadata": { "annotations": { xebec_api::token_request::LEGACY_TOKEN_ANNOTATION: "true" } },
             "spec": {
                 "expirationSeconds": SECRET_TOKEN_SECONDS,
                 "boundObjectRef": {

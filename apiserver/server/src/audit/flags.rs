@@ -1,5 +1,6 @@
 //! The flags of auditing.
 
+use super::retention::{AGE_DAYS_DEFAULT, BACKUPS_DEFAULT};
 use std::path::PathBuf;
 use std::time::Duration;
 use xebec_apiserver_core::config_file::duration;
@@ -29,10 +30,10 @@ pub struct AuditFlags {
     #[arg(long, default_value_t = 100, requires = "audit_log_path")]
     pub audit_log_maxsize: u32,
     /// Number of rotated audit logs to keep; 0 keeps all.
-    #[arg(long, default_value_t = 0, requires = "audit_log_path")]
+    #[arg(long, default_value_t = BACKUPS_DEFAULT, requires = "audit_log_path")]
     pub audit_log_maxbackup: usize,
     /// Age at which a rotated audit log is deleted, in days; 0 keeps all.
-    #[arg(long, default_value_t = 0, requires = "audit_log_path")]
+    #[arg(long, default_value_t = AGE_DAYS_DEFAULT, requires = "audit_log_path")]
     pub audit_log_maxage: u16,
     /// Compress rotated audit logs with gzip.
     #[arg(long, default_value_t = false, num_args = 0..=1, default_missing_value = "true", action = clap::ArgAction::Set, requires = "audit_log_path")]

@@ -1,22 +1,11 @@
 //! The audit log file, rotated by size. Backups have upstream's names: `audit-2026-01-31T23-59-59.000.log`, in UTC.
 
-use flate2::{Compression, write::GzEncoder};
-use jiff::{SignedDuration, Timestamp, civil::DateTime, tz::TimeZone};
+use super::retention::{Retention, TIME_FORMAT, backups, clean_up, name_parts, open_private, record_inherited};
+use jiff::{SignedDuration, Timestamp};
 use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
-
-const TIME_FORMAT: &str = "%Y-%m-%dT%H-%M-%S%.3f";
-
-/// How long rotated files are kept. A limit of 0 means unlimited.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Retention {
-    pub(super) backups_max: usize,
-    pub(super) age_days_max: u16,
-    pub(super) compress: bool,
-}
 
 pub(super) struct LogFile {
     path: PathBuf,
@@ -55,6 +44,7 @@ impl LogFile {
 
     fn rotate(&mut self, now: Timestamp) -> io::Result<()> {
         self.finish_cleanup();
+        record_inherited(&self.path)?;
 
         let (prefix, suffix) = name_parts(&self.path);
         // Two rotations in one millisecond must not overwrite each other.
@@ -79,57 +69,10 @@ impl LogFile {
     }
 }
 
-/// The log may contain Secrets.
-fn open_private(path: &Path) -> io::Result<File> {
-    File::options().create(true).append(true).mode(0o600).open(path)
-}
-
-/// What a backup's name has before and after its time.
-fn name_parts(path: &Path) -> (String, String) {
-    let suffix = path.extension().map(|extension| format!(".{}", extension.to_string_lossy()));
-    (format!("{}-", path.file_stem().unwrap_or_default().to_string_lossy()), suffix.unwrap_or_default())
-}
-
-/// The backups of a log, newest first.
-fn backups(path: &Path) -> io::Result<Vec<(Timestamp, PathBuf)>> {
-    let (prefix, suffix) = name_parts(path);
-    let time_of = |name: &str| {
-        let time = name.strip_suffix(".gz").unwrap_or(name).strip_prefix(&prefix)?.strip_suffix(&suffix)?;
-        TimeZone::UTC.to_timestamp(DateTime::strptime(TIME_FORMAT, time).ok()?).ok()
-    };
-
-    let mut found = Vec::new();
-    for entry in fs::read_dir(path.parent().unwrap_or(path))? {
-        let entry = entry?;
-        if let Some(rotated_at) = entry.file_name().to_str().and_then(time_of) {
-            found.push((rotated_at, entry.path()));
-        }
-    }
-    found.sort_by(|one, other| other.cmp(one));
-    Ok(found)
-}
-
-fn clean_up(path: &Path, retention: Retention, now: Timestamp) -> io::Result<()> {
-    let age_max = SignedDuration::from_hours(24 * i64::from(retention.age_days_max));
-    for (index, (at, backup)) in backups(path)?.into_iter().enumerate() {
-        let is_surplus = retention.backups_max > 0 && index >= retention.backups_max;
-        if is_surplus || (!age_max.is_zero() && now.duration_since(at) > age_max) {
-            fs::remove_file(&backup)?;
-        } else if retention.compress && backup.extension().is_none_or(|extension| extension != "gz") {
-            let target = open_private(&backup.with_added_extension("gz"))?;
-            target.set_len(0)?;
-            let mut encoder = GzEncoder::new(target, Compression::fast());
-            io::copy(&mut File::open(&backup)?, &mut encoder)?;
-            encoder.finish()?.sync_all()?;
-            fs::remove_file(&backup)?;
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::audit::retention::{AGE_DAYS_DEFAULT, BACKUPS_DEFAULT, count_overdue};
     use std::io::Read as _;
 
     /// Writes one line per time into a log that holds one line; the names and contents of the files.
@@ -156,6 +99,7 @@ mod tests {
             (name, text)
         };
         let mut files: Vec<_> = fs::read_dir(directory.path()).unwrap().map(read).collect();
+        files.retain(|(name, _)| !name.starts_with('.'));
         files.sort();
         assert_eq!(files.remove(files.len() - 2), ("audit-notes.log".into(), "kept".into()));
         files
@@ -182,5 +126,27 @@ mod tests {
         let files =
             files_after(Retention { backups_max: 0, age_days_max: 2, compress: true }, &["01T00", "01T00", "04T00"]);
         assert_eq!(files, owned([("audit-2026-01-04T00-00-00.000.log.gz", "1\n"), ("audit.log", "2\n")]));
+    }
+
+    #[test]
+    fn the_default_limits_delete_only_what_was_rotated_under_them_and_count_the_rest() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("audit.log");
+        let inherited = directory.path().join("audit-2020-01-01T00-00-00.000.log");
+        fs::write(&inherited, "").unwrap();
+        let at = |year: u16| format!("{year}-01-01T00:00:00Z").parse().unwrap();
+        let rotate = |retention, years: &[u16]| {
+            let mut log = LogFile::open(&path, 1, retention).unwrap();
+            years.iter().for_each(|year| log.append(b"\n", at(*year)).unwrap());
+            log.finish_cleanup();
+            backups(&path).unwrap().into_iter().map(|(time, _)| time).collect::<Vec<_>>()
+        };
+
+        let defaults = Retention { backups_max: BACKUPS_DEFAULT, age_days_max: AGE_DAYS_DEFAULT, compress: false };
+        assert_eq!(count_overdue(&path, defaults, at(2026)).unwrap(), 1);
+        assert_eq!(rotate(defaults, &[2026, 2026, 2028]), [at(2028), at(2020)]);
+        assert_eq!(count_overdue(&path, defaults, at(2028)).unwrap(), 1);
+
+        assert_eq!(rotate(Retention { age_days_max: 30, ..defaults }, &[2029]), [at(2029)]);
     }
 }

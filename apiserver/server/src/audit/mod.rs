@@ -5,18 +5,21 @@ mod bodies;
 mod flags;
 mod log_file;
 mod request;
+mod retention;
 
 pub use bodies::RequestBody;
 pub use flags::AuditFlags;
 pub use request::RequestAudit;
+pub(crate) use retention::InheritedLogs;
 
 use crate::Error;
 use crate::config_file::{ConfigFile, file_error};
 use crate::egress::Egress;
 use crate::kubeconfig_webhook::KubeconfigWebhook;
 use backend::{Backend, Batching, Sink};
-use log_file::{LogFile, Retention};
+use log_file::LogFile;
 use parking_lot::Mutex;
+use retention::Retention;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,12 +87,7 @@ fn log_sink(path: &Path, flags: &AuditFlags) -> Result<Sink, Error> {
         return Ok(Sink::Stdout);
     }
 
-    let retention = Retention {
-        backups_max: flags.audit_log_maxbackup,
-        age_days_max: flags.audit_log_maxage,
-        compress: flags.audit_log_compress,
-    };
     let size_mib = if flags.audit_log_maxsize == 0 { LOG_SIZE_DEFAULT_MIB } else { flags.audit_log_maxsize };
-    let file = LogFile::open(path, u64::from(size_mib) << 20, retention);
+    let file = LogFile::open(path, u64::from(size_mib) << 20, Retention::of(flags));
     Ok(Sink::File(Arc::new(Mutex::new(file.map_err(|error| file_error(path, error.to_string()))?))))
 }

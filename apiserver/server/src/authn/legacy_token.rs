@@ -3,12 +3,14 @@
 use super::account;
 use super::jws::Jws;
 use super::keys::VerifyingKey;
+use super::token::ObjectName;
 use crate::constant_time::constant_time_eq;
 use crate::objects::{Objects, Stored};
 use crate::registry::ServedResource;
 use crate::store::{Compare, Txn};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::User;
 
@@ -18,6 +20,18 @@ pub(super) const ISSUER: &str = "kubernetes/serviceaccount";
 const INVALID_SINCE_LABEL: &str = "kubernetes.io/legacy-token-invalid-since";
 /// The label by which the cleaner knows that a token is in use (KEP-2799).
 const LAST_USED_LABEL: &str = "kubernetes.io/legacy-token-last-used";
+
+/// The claims of a new token. Tools such as `argocd cluster rotate-auth` find the Secret by them.
+pub(super) fn claims(namespace: &str, account: &ObjectName, secret: &str) -> Value {
+    json!({
+        "iss": ISSUER,
+        "sub": account::user(namespace, &account.name, &account.uid).name,
+        "kubernetes.io/serviceaccount/namespace": namespace,
+        "kubernetes.io/serviceaccount/secret.name": secret,
+        "kubernetes.io/serviceaccount/service-account.name": account.name,
+        "kubernetes.io/serviceaccount/service-account.uid": account.uid,
+    })
+}
 
 /// The token's user, or `None` if it is not valid.
 pub(super) async fn user(

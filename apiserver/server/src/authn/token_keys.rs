@@ -2,7 +2,8 @@
 
 use super::external_signer::{ExternalSigner, SignerError};
 use super::keys::{KeySet, SigningKey, read_verifying_keys};
-use super::token::Claims;
+use super::legacy_token;
+use super::token::{Claims, ObjectName};
 use crate::Error;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -97,14 +98,22 @@ impl TokenKeys {
     pub async fn sign(&self, claims: &Claims) -> Result<String, Status> {
         let claims = json!(claims).to_string();
         match &self.0 {
-            Source::Files { signing, .. } => {
-                let header = json!({"alg": signing.signer.name, "kid": signing.public.id});
-                let token = signing.signer.token(header.to_string(), claims);
-                token.map_err(|error| Status::internal_error(&error.to_string()))
-            }
+            Source::Files { signing, .. } => sign_with(signing, claims),
             Source::External(signer) => Box::pin(signer.sign(&claims)).await.map_err(not_signed),
         }
     }
+
+    /// A token without an expiry, which is valid while this Secret holds it. `None` with an external signer, which bounds every
+    /// token's lifetime.
+    pub fn sign_legacy(&self, namespace: &str, account: &ObjectName, secret: &str) -> Result<Option<String>, Status> {
+        let Source::Files { signing, .. } = &self.0 else { return Ok(None) };
+        sign_with(signing, legacy_token::claims(namespace, account, secret).to_string()).map(Some)
+    }
+}
+
+fn sign_with(key: &SigningKey, claims: String) -> Result<String, Status> {
+    let header = json!({"alg": key.signer.name, "kid": key.public.id});
+    key.signer.token(header.to_string(), claims).map_err(|error| Status::internal_error(&error.to_string()))
 }
 
 fn not_signed(error: SignerError) -> Status {

@@ -10,6 +10,7 @@ use crate::request::ResourceRequest;
 use http::StatusCode;
 use serde_json::{Value, json};
 use std::sync::Arc;
+use xebec_api::token_request::LEGACY_TOKEN_ANNOTATION;
 use xebec_api::{GroupKind, GroupResource, GroupVersionKind, Status, field, meta, time};
 use xebec_apiserver_core::admission::{Operation, Options};
 
@@ -61,6 +62,16 @@ pub async fn create(app: &App, request: &ResourceRequest, payload: &Payload) -> 
     };
     bind(request, &token_request, name, &mut binding).await?;
 
+    meta::set_namespace(&mut token_request, namespace);
+    meta::set_uid(&mut token_request, meta::uid(&account));
+    meta::metadata_mut(&mut token_request).insert("creationTimestamp".into(), Value::from(request.ctx.now_text()));
+    request.recorder.warn_all(warnings);
+
+    if let Some(token) = legacy_token(app, request, &token_request, &binding)? {
+        token_request["status"] = json!({"token": token, "expirationTimestamp": null});
+        return respond::value(request, StatusCode::CREATED, &token_request);
+    }
+
     let now = request.ctx.now.as_second();
 
     // The node is told the short lifetime, and renews the token by that.
@@ -84,18 +95,35 @@ pub async fn create(app: &App, request: &ResourceRequest, payload: &Payload) -> 
     let end =
         jiff::Timestamp::from_second(now + lifetime).map_err(|error| Status::internal_error(&error.to_string()))?;
 
-    meta::set_namespace(&mut token_request, namespace);
-    meta::set_uid(&mut token_request, meta::uid(&account));
-    meta::metadata_mut(&mut token_request).insert("creationTimestamp".into(), Value::from(request.ctx.now_text()));
     meta::set(&mut token_request, &["spec", "audiences"], json!(audiences));
     meta::set(&mut token_request, &["spec", "expirationSeconds"], json!(lifetime));
     token_request["status"] = json!({"token": token, "expirationTimestamp": time::format_time(end)});
 
-    request.recorder.warn_all(warnings);
     if lifetime < wanted {
         request.recorder.warn(format!("requested expiration of {wanted} seconds shortened to {lifetime} seconds"));
     }
     respond::value(request, StatusCode::CREATED, &token_request)
+}
+
+/// The token of a token Secret, if the request asks for one. Upstream's controller manager signs those itself. Xebec's has no key,
+/// so it asks here, and nobody else may: the token never expires.
+fn legacy_token(
+    app: &App,
+    request: &ResourceRequest,
+    token_request: &Value,
+    binding: &Binding,
+) -> Result<Option<String>, Status> {
+    if meta::annotation(token_request, LEGACY_TOKEN_ANNOTATION).is_none() {
+        return Ok(None);
+    }
+
+    let user = &request.ctx.user;
+    let is_allowed = user.name == "system:kube-controller-manager" || user.in_group("system:masters");
+    let Some(secret) = binding.secret.as_ref().filter(|_| is_allowed) else {
+        let rule = "is only for the controller manager, and for a token that is bound to a Secret";
+        return Err(Status::bad_request(format!("the annotation {LEGACY_TOKEN_ANNOTATION} {rule}")));
+    };
+    app.authenticator.token_keys.sign_legacy(&binding.namespace, &binding.serviceaccount, &secret.name)
 }
 
 fn lifetime(token_request: &Value) -> Result<i64, Status> {

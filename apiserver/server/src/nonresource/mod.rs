@@ -73,7 +73,7 @@ impl Pages {
         let zpages = Zpages::new(flags);
         let tls_cert_file = flags.serving.cert_file(&flags.tls_cert_file)?;
         let control_plane = ControlPlane::new(&Flags { tls_cert_file, ..flags.clone() });
-        Ok(Self { control_plane, openapi: LastDocument::default(), self_check: SelfCheck::default(), zpages })
+        Ok(Self { control_plane, openapi: LastDocument::default(), self_check: SelfCheck::new(flags), zpages })
     }
 }
 

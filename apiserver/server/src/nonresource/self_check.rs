@@ -3,7 +3,9 @@
 //! It starts no watch cache, since that would hold a resource in memory which no client reads here. Instead each request reads a
 //! few objects of every resource from the store, and the next request goes on behind them. It stays at one that cannot be read.
 
+use crate::Flags;
 use crate::app::App;
+use crate::audit::InheritedLogs;
 use crate::egress::Failures;
 use crate::http::{Reply, json_reply};
 use crate::objects::Objects;
@@ -32,13 +34,17 @@ const FILL_FAILURES_MIN: Duration = Duration::from_secs(20);
 /// By prefix.
 type Resources = BTreeMap<String, Arc<ServedResource>>;
 
-#[derive(Default)]
 pub struct SelfCheck {
+    inherited_logs: Option<InheritedLogs>,
     /// By prefix, the key at which the next sample begins, unless that is the first.
     cursors: Mutex<BTreeMap<String, Vec<u8>>>,
 }
 
 impl SelfCheck {
+    pub fn new(flags: &Flags) -> Self {
+        Self { inherited_logs: InheritedLogs::of(&flags.audit), cursors: Mutex::default() }
+    }
+
     pub async fn serve(&self, app: &App) -> Result<Reply, Status> {
         let objects = &app.objects;
         let resources = objects.stored_resources();
@@ -51,6 +57,11 @@ impl SelfCheck {
             incomplete_control_loop_roles(objects),
         );
 
+        let old_audit_logs = match self.inherited_logs.clone() {
+            Some(logs) => logs.overdue().await.map(|path| path.display().to_string()),
+            None => None,
+        };
+
         let now = jiff::Timestamp::now();
         let document = json!({
             "staleCaches": stale_caches?,
@@ -58,6 +69,7 @@ impl SelfCheck {
             "unreadable": unreadable?,
             "kubelets": kubelets?,
             "space": app.pipeline.space.ledger().report(),
+            "oldAuditLogs": old_audit_logs,
             "incompleteRoles": incomplete_roles?,
             "failingConversions": failing_conversions(app, &resources, now),
             "failingWebhooks": app.pipeline.admission.failing_webhooks(now),

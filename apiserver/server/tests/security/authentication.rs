@@ -116,6 +116,42 @@ async fn tokens_without_audiences_are_valid_for_the_api_server_only() {
 }
 
 #[tokio::test]
+async fn the_token_of_a_secret_has_no_expiry_whatever_the_longest_lifetime_and_only_the_controllers_get_one() {
+    let world = World::new();
+    let url = world.server_with(&["--service-account-max-token-expiration-seconds=3600"]).await;
+    let admin = world.client(&url, Some("admin"));
+    let anonymous = world.client(&url, None);
+    admin.create(ACCOUNTS, &json!({"metadata": {"name": "a"}})).await;
+    let metadata = json!({"name": "s", "annotations": {"kubernetes.io/service-account.name": "a"}});
+    admin.create(SECRETS, &json!({"metadata": metadata, "type": "kubernetes.io/service-account-token"})).await;
+
+    let path = format!("{ACCOUNTS}/a/token");
+    let request = json!({
+        "metadata": {"annotations": {"xebec.io/legacy-token": "true"}},
+        "spec": {"boundObjectRef": {"apiVersion": "v1", "kind": "Secret", "name": "s"}},
+    });
+    let issued = admin.create(&path, &request).await;
+    let token = issued["status"]["token"].as_str().unwrap();
+    let claims: Value =
+        serde_json::from_slice(&URL_SAFE_NO_PAD.decode(token.split('.').nth(1).unwrap()).unwrap()).unwrap();
+    assert!(claims["exp"].is_null() && claims["kubernetes.io/serviceaccount/secret.name"] == "s", "{claims}");
+
+    assert_eq!(whoami(&bearer(&anonymous, token)).await, Err(401));
+    admin.merge(&format!("{SECRETS}/s"), &json!({"stringData": {"token": token}})).await;
+    assert_eq!(whoami(&bearer(&anonymous, token)).await.unwrap()["username"], "system:serviceaccount:default:a");
+
+    let binding = json!({
+        "metadata": {"name": "jane"},
+        "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "cluster-admin"},
+        "subjects": [{"kind": "User", "name": "jane"}],
+    });
+    admin.create("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", &binding).await;
+    let jane = admin.as_user("jane", &["system:authenticated"]);
+    crate::world::eventually("the refusal", async || jane.post(&path, &request).await.0 == StatusCode::BAD_REQUEST)
+        .await;
+}
+
+#[tokio::test]
 async fn a_service_account_can_verify_its_token_with_the_published_keys() {
     let world = World::new();
     let url = world.server().await;
