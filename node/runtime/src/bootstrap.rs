@@ -21,6 +21,9 @@ use xebec_pki::{CertificateSummary, Identity, Issued, KeyAndRequest, read_certif
 
 /// Pause between attempts to reach a master, or to get a certificate.
 const RETRY: Duration = Duration::from_millis(500);
+/// The pause after a request that an API server has refused, or an approver has denied, doubles up to this, as a kubelet's does.
+/// Each denied request stays in the store for an hour.
+const REFUSED_RETRY_MAX: Duration = Duration::from_secs(32);
 /// Attempts between two lines of progress in the log.
 const ATTEMPTS_PER_LINE: u32 = 20;
 /// A fresh token may be unknown to a master whose cache lags; after this many rejections it counts as wrong.
@@ -256,22 +259,34 @@ pub async fn obtain(
     stop: &CancellationToken,
 ) -> Result<(), BootstrapError> {
     let mut attempts = 0_u32;
-    let mut refusals = 0_u32;
+    let mut unauthorized = 0_u32;
+    let mut backoff = RETRY;
     while !stop.is_cancelled() {
-        match request(identities, client, csr, stop).await.inspect_err(|_| csr.metrics().1.inc(&[])) {
-            Ok(()) => return Ok(()),
-            Err(BootstrapError::Api(kube::Error::Api(status))) if status.code == 401 && refusals >= REFUSALS_MAX => {
-                return Err(BootstrapError::Unauthorized { node: csr.node.clone() });
-            }
-            Err(BootstrapError::Api(kube::Error::Api(status))) if status.code == 401 => refusals += 1,
-            Err(error) if attempts.is_multiple_of(ATTEMPTS_PER_LINE) => {
-                tracing::warn!(node = csr.node, signer = csr.signer, %error, "failed to obtain a certificate; retrying");
-            }
-            Err(_) => {}
-        }
+        let Err(error) = request(identities, client, csr, stop).await else { break };
+        csr.metrics().1.inc(&[]);
 
-        attempts += 1;
-        pause(RETRY, stop).await;
+        let mut wait = RETRY;
+        match &error {
+            BootstrapError::Api(kube::Error::Api(status)) if status.code == 401 => {
+                unauthorized += 1;
+                if unauthorized > REFUSALS_MAX {
+                    return Err(BootstrapError::Unauthorized { node: csr.node.clone() });
+                }
+            }
+            // No master has answered, and a joining node should not wait once one does.
+            BootstrapError::Api(kube::Error::Service(_) | kube::Error::HyperError(_)) => {
+                if attempts.is_multiple_of(ATTEMPTS_PER_LINE) {
+                    tracing::warn!(node = csr.node, signer = csr.signer, %error, "failed to obtain a certificate; retrying");
+                }
+                attempts += 1;
+            }
+            _ => {
+                tracing::warn!(node = csr.node, signer = csr.signer, %error, "failed to obtain a certificate; retrying");
+                wait = backoff;
+                backoff = REFUSED_RETRY_MAX.min(backoff * 2);
+            }
+        }
+        pause(wait, stop).await;
     }
     Ok(())
 }
@@ -412,6 +427,19 @@ mod tests {
             decided.await;
             assert_eq!(sent.elapsed(), delay, "{last}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refused_request_is_repeated_ever_more_slowly() {
+        let dir = tempfile::tempdir().unwrap();
+        let identities = Identities::new(dir.path()).unwrap();
+        let (server, client) = FakeApi::start();
+        server.lock().forbids_all = true;
+
+        let csr = CsrSpec::client("n1");
+        let stop = CancellationToken::new();
+        tokio::time::timeout(Duration::from_secs(120), obtain(&identities, &client, &csr, &stop)).await.unwrap_err();
+        assert_eq!(server.lock().writes.len(), 9);
     }
 
     #[test]

@@ -27,6 +27,7 @@ use xebec_client::cache::Cache;
 use xebec_node_core::dns::Records;
 
 pub use self::forward::StubDomain;
+pub(crate) use self::forward::Upstreams;
 use crate::routes;
 
 /// The port of cluster DNS and of its upstreams.
@@ -81,6 +82,7 @@ pub struct Server {
     udp: UdpSocket,
     tcp: TcpListener,
     settings: Settings,
+    upstreams: Upstreams,
     records: Arc<RwLock<Records>>,
 }
 
@@ -100,7 +102,13 @@ impl Server {
         let udp = UdpSocket::bind(address).await.map_err(|source| Error::Listen { address, source })?;
 
         let records = Arc::new(RwLock::new(Records::new(&settings.domain)));
-        Ok(Self { udp, tcp, settings, records })
+        let upstreams = Arc::new(arc_swap::ArcSwap::from_pointee(settings.upstreams.clone()));
+        Ok(Self { udp, tcp, settings, upstreams, records })
+    }
+
+    /// For replacing the upstream servers while it serves.
+    pub(crate) fn upstreams(&self) -> Upstreams {
+        self.upstreams.clone()
     }
 
     /// The address it listens on.
@@ -115,7 +123,7 @@ impl Server {
         let synced = futures::future::join(services.synced(), slices.synced());
         stop.run_until_cancelled(tokio::time::timeout(SYNC_WAIT_MAX, synced)).await;
 
-        let mut forwarder = forward::Forwarder::new(self.settings.upstreams);
+        let mut forwarder = forward::Forwarder::following(self.upstreams);
         forwarder.stub_domains = self.settings.stub_domains;
         let responder = serve::Responder {
             records: self.records,

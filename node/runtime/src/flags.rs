@@ -244,7 +244,7 @@ pub struct Flags {
     /// Do not enforce NetworkPolicies. `--pod-network=none` implies it.
     #[arg(long)]
     pub disable_network_policy: bool,
-    /// How pods reach other nodes: `auto` by routes on a shared link and by VXLAN beyond it, `vxlan` always by VXLAN,
+    /// How pods reach other nodes: `auto` as `xebec config pod-network` says, `vxlan` always by VXLAN,
     /// `cloud` by the cloud's routes. With `none`, another CNI plugin provides the pod network.
     #[arg(long, value_name = "MODE", default_value = "auto")]
     pub pod_network: xebec_node_core::pod_network::Mode,

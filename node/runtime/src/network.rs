@@ -2,10 +2,13 @@
 
 mod cni;
 mod firewall;
+mod host_ports;
+pub(crate) mod mode;
 mod probe;
 mod probe_sandbox;
 mod saved_cache;
 mod self_check;
+mod service_routes;
 
 use std::{
     fs,
@@ -18,10 +21,10 @@ use std::{
 use futures::FutureExt as _;
 use ipnet::IpNet;
 use k8s_openapi::api::{
-    core::v1::{Node, Service},
+    core::v1::{ConfigMap, Node, Service},
     discovery::v1::EndpointSlice,
 };
-use tokio::sync::OnceCell;
+use tokio::sync::{Notify, OnceCell};
 use tokio_util::sync::CancellationToken;
 use xebec_api::typed::node_network;
 use xebec_client::{Cache, LastFailure};
@@ -36,6 +39,7 @@ use crate::{
     announcer::Announcer,
     dns::{self, failover::Failover},
     kernel::set_sysctl,
+    kubelet::Kubelet,
     machine,
     network_checkpoint::Checkpoint,
     network_policy::{Enforcer, Sources},
@@ -44,7 +48,6 @@ use crate::{
     proxy::{HealthServers, Proxy},
     restart::{Loops, after_panics},
     routes,
-    runtime::Runtime,
 };
 
 /// Time that rules and routes stay as they are after a start, before they are set from the checkpoints, which may be older.
@@ -53,6 +56,8 @@ const MASTERS_WAIT_MAX: Duration = Duration::from_secs(3);
 const REMOVAL_ATTEMPTS_MAX: u32 = 10;
 /// Pause before DNS tries again to listen.
 const DNS_RETRY: Duration = Duration::from_secs(2);
+/// Time between two reads of the host's `resolv.conf`.
+const RESOLV_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The flags of the network services, under their names.
 pub(crate) struct NetworkConfig {
@@ -86,6 +91,8 @@ pub(crate) struct Network {
     nodes: SavedCache<Node>,
     services: SavedCache<Service>,
     slices: SavedCache<EndpointSlice>,
+    /// The cluster's choice of a pod network.
+    choice: SavedCache<ConfigMap>,
     proxy_failure: LastFailure,
     /// Where DNS listens, once that is decided.
     dns_port: Arc<OnceCell<u16>>,
@@ -99,12 +106,14 @@ impl Network {
         nodes: Cache<Node>,
         services: Cache<Service>,
         slices: Cache<EndpointSlice>,
+        choice: Cache<ConfigMap>,
     ) -> Self {
         let checkpoint = |name| Checkpoint::new(&config.data_dir, name);
         Self {
             nodes: SavedCache::open(nodes, checkpoint("nodes"), node_network::project),
             services: SavedCache::open(services, checkpoint("services"), saved_cache::strip_service),
             slices: SavedCache::open(slices, checkpoint("endpointslices"), saved_cache::strip_slice),
+            choice: SavedCache::open(choice, checkpoint("pod-network"), |_| {}),
             proxy_failure: LastFailure::default(),
             dns_port: Arc::default(),
             config: Arc::new(config),
@@ -134,7 +143,7 @@ impl Network {
     /// Starts the services that the flags leave on. Their rules and routes stay when they end.
     pub(crate) fn start(
         self,
-        runtime: Arc<dyn Runtime>,
+        kubelet: Arc<Kubelet>,
         own_node: Cache<Node>,
         view: ViewTracker,
         loops: &mut Loops,
@@ -143,10 +152,12 @@ impl Network {
         loops.tasks.spawn(self.nodes.clone().run(stop.clone()));
         loops.tasks.spawn(self.services.clone().run(stop.clone()));
         loops.tasks.spawn(self.slices.clone().run(stop.clone()));
+        loops.tasks.spawn(self.choice.clone().run(stop.clone()));
         loops.spawn("network cleanup", self.clone(), Self::remove_disabled);
 
         if self.config.pod_network != Mode::None {
-            self.enable_forwarding();
+            let runtime = kubelet.settings.runtime.clone();
+            loops.spawn("host ports", kubelet, host_ports::keep);
             loops.spawn("pod network", (self.clone(), runtime), |(network, runtime)| network.keep_pod_network(runtime));
             loops.spawn("routes", self.clone(), Self::keep_routes);
         }
@@ -154,6 +165,7 @@ impl Network {
             loops.spawn("service proxy", (self.clone(), own_node.clone()), |(network, own_node)| {
                 network.run_proxy(own_node)
             });
+            loops.spawn("service routes", self.clone(), Self::keep_service_routes);
         }
         if !self.dns_addresses().is_empty() {
             self.start_dns(loops, stop);
@@ -230,6 +242,7 @@ impl Network {
         }
         if self.config.pod_network == Mode::None {
             transaction += &removal(egress::TABLE);
+            transaction += &removal(xebec_node_core::host_ports::TABLE);
             if let Err(error) = self.remove_pod_network().await {
                 tracing::warn!(%error, "failed to remove the built-in pod network");
                 is_complete = false;
@@ -257,10 +270,21 @@ impl Network {
         tokio::time::timeout(MASTERS_WAIT_MAX, current).await.ok();
     }
 
+    /// As [`Self::wait_for_masters`], for what depends on the mode too. Other control planes do not let a node read it.
+    async fn wait_for_mode(&self) {
+        let choice = tokio::time::timeout(MASTERS_WAIT_MAX, self.choice.current());
+        tokio::join!(choice, self.wait_for_masters()).0.ok();
+    }
+
     async fn keep_routes(self) {
-        self.wait_for_masters().await;
+        self.wait_for_mode().await;
         let cluster = self.cluster_cidrs();
-        routes::follow(self.node_name, self.config.pod_network, cluster, self.nodes.cache).await;
+
+        let changed = Arc::new(Notify::new());
+        let wake = changed.clone();
+        self.choice.cache.on_change(move |_| wake.notify_one());
+        let mode = move || mode::effective(self.config.pod_network, &self.choice.cache);
+        routes::follow(self.node_name, mode, changed, cluster, self.nodes.cache).await;
     }
 
     async fn run_proxy(self, own_node: Cache<Node>) {
@@ -302,42 +326,67 @@ impl Network {
         }
     }
 
+    /// `sysctl --system` turns it off again on a host whose hardening says so.
     fn enable_forwarding(&self) {
-        set_sysctl(Path::new("/proc/sys/net/ipv4/ip_forward"), "1");
-        if self.has_ipv6() {
+        let has = |path: &Path, wanted| fs::read_to_string(path).is_ok_and(|value| value.trim() == wanted);
+
+        let ipv4 = Path::new("/proc/sys/net/ipv4/ip_forward");
+        if has(ipv4, "0") {
+            set_sysctl(ipv4, "1");
+        }
+
+        let ipv6 = Path::new("/proc/sys/net/ipv6/conf/all/forwarding");
+        if self.has_ipv6() && has(ipv6, "0") {
             // A host that forwards ignores router advertisements, unless its interface has 2 here.
             let settings = fs::read_dir("/proc/sys/net/ipv6/conf").into_iter().flatten().flatten();
             let interfaces =
                 settings.filter(|entry| entry.file_name() != "default").map(|entry| entry.path().join("accept_ra"));
-            let accepting = interfaces.filter(|path| fs::read_to_string(path).is_ok_and(|value| value.trim() == "1"));
-            if fs::read_to_string("/proc/sys/net/ipv6/conf/all/forwarding").is_ok_and(|value| value.trim() == "0") {
-                for path in accepting {
-                    set_sysctl(&path, "2");
-                }
+            for path in interfaces.filter(|path| has(path, "1")) {
+                set_sysctl(&path, "2");
             }
+            set_sysctl(ipv6, "1");
+        }
+    }
 
-            set_sysctl(Path::new("/proc/sys/net/ipv6/conf/all/forwarding"), "1");
+    /// The servers in the host's `resolv.conf`. Cluster DNS runs on the host's network, so it can use a loopback resolver.
+    fn upstreams(&self) -> Vec<SocketAddr> {
+        let servers = machine::read_resolv(&self.config.resolv_conf).unwrap_or_default().servers;
+        let addresses = servers.iter().filter_map(|server| server.parse().ok());
+        let others = addresses.filter(|server| !self.config.cluster_dns.contains(server));
+        others.map(|server| SocketAddr::new(server, dns::PORT)).collect()
+    }
+
+    /// A file without servers is most likely being written, or waits for DHCP. The last ones stay.
+    async fn follow_upstreams(&self, upstreams: dns::Upstreams) {
+        loop {
+            tokio::time::sleep(RESOLV_CHECK_INTERVAL).await;
+            let servers = self.upstreams();
+            if !servers.is_empty() && servers != **upstreams.load() {
+                tracing::info!(?servers, "upstream DNS servers changed");
+                upstreams.store(Arc::new(servers));
+            }
         }
     }
 
     async fn serve_dns(self, address: IpAddr, port: u16, stop: CancellationToken) {
-        // Cluster DNS runs on the host's network, so it can use a loopback resolver.
-        let servers = machine::read_resolv(&self.config.resolv_conf).unwrap_or_default().servers;
-        let upstreams = servers
-            .iter()
-            .filter_map(|server| server.parse().ok())
-            .filter(|server| !self.config.cluster_dns.contains(server));
         let settings = dns::Settings {
             address,
             port,
             interface: Some(dns::interface::NAME.to_owned()),
             domain: self.config.cluster_domain.clone(),
-            upstreams: upstreams.map(|server| SocketAddr::new(server, dns::PORT)).collect(),
+            upstreams: self.upstreams(),
             stub_domains: self.config.dns_stub_domains.clone(),
         };
         loop {
             match dns::Server::listen(settings.clone()).await {
-                Ok(server) => return server.serve(self.services.cache, self.slices.cache, stop).await,
+                Ok(server) => {
+                    let follow = self.follow_upstreams(server.upstreams());
+                    let serve = server.serve(self.services.cache.clone(), self.slices.cache.clone(), stop);
+                    return tokio::select! {
+                        () = serve => {}
+                        () = follow => {}
+                    };
+                }
                 Err(error) => tracing::error!(%error, "failed to serve cluster DNS; retrying"),
             }
             tokio::time::sleep(DNS_RETRY).await;

@@ -39,8 +39,14 @@ pub enum Error {
     Refused(#[from] rtnetlink::Error),
 }
 
-pub async fn follow(node_name: String, mode: Mode, cluster: Vec<IpNet>, nodes: Cache<Node>) {
-    let changed = Arc::new(Notify::new());
+/// `changed` must be notified when `mode` changes.
+pub async fn follow(
+    node_name: String,
+    mode: impl Fn() -> Mode,
+    changed: Arc<Notify>,
+    cluster: Vec<IpNet>,
+    nodes: Cache<Node>,
+) {
     let wake = changed.clone();
     nodes.on_change(move |change| {
         // An API server without projections also sends the updates that change neither ranges nor addresses.
@@ -60,7 +66,7 @@ pub async fn follow(node_name: String, mode: Mode, cluster: Vec<IpNet>, nodes: C
         warn_of_ignored(&others, &routable, &mut ignored);
         let peers = routable.into_iter().map(|(node, range)| Peer { ranges: vec![range], ..Peer::of(node) }).collect();
 
-        let pause = match reconcile(mode, &own, peers, &mut applied).await {
+        let pause = match reconcile(mode(), &own, peers, &mut applied).await {
             Ok(()) => CHECK_INTERVAL,
             Err(error) => {
                 tracing::warn!(%error, "failed to set up routes to other nodes' pods; retrying");
@@ -140,8 +146,13 @@ pub(crate) async fn remove_all() -> io::Result<()> {
 
 /// The ranges of our routes in the kernel.
 async fn present() -> io::Result<BTreeSet<IpNet>> {
+    destinations(PROTOCOL).await
+}
+
+/// Of the kernel's routes with this protocol number.
+pub(crate) async fn destinations(protocol: &str) -> io::Result<BTreeSet<IpNet>> {
     let listed = process::output(
-        Command::new("ip").args(["route", "show", "table", "all", "proto", PROTOCOL]),
+        Command::new("ip").args(["route", "show", "table", "all", "proto", protocol]),
         &[],
         process::TIMEOUT,
     )

@@ -165,6 +165,10 @@ fn balance<A: Family>(rules: &mut Ruleset, port: &ServicePort<A>, chain: &str, e
     let choices: Vec<String> =
         endpoints.iter().enumerate().map(|(index, endpoint)| format!("{index} : goto {}", target(endpoint))).collect();
     rules.rule(chain, format!("numgen random mod {} vmap {{ {} }}", endpoints.len(), choices.join(", ")));
+    // A packet that is in the old chain while a transaction replaces it finds that map empty. Past NAT, its flow would time out.
+    if let Some(first) = endpoints.first() {
+        rules.rule(chain, format!("goto {}", target(first)));
+    }
 
     for endpoint in endpoints {
         let name = target(endpoint);

@@ -27,7 +27,7 @@ use crate::{
     kubelet::{CtrImporter, ImageImporter, Kubelet, Settings, evict_under_pressure, rotate_logs},
     machine::{self, Machine},
     masters::Discovered,
-    network::Network,
+    network::{self, Network},
     network_policy::Sources,
     peers,
     restart::{self, Loops},
@@ -73,7 +73,7 @@ pub(crate) async fn run(
 
     let mut loops = agent.start_loops(&kubelet, listener)?;
     start_duties(&mut loops, &agent.flags, &kubelet)?;
-    start_network(&mut loops, &agent, &kubelet.settings, services.clone(), masters);
+    start_network(&mut loops, &agent, &kubelet, services.clone(), masters);
     start_volume_maintenance(&mut loops, &agent, kubelet.clone(), volumes);
 
     let follow_api =
@@ -216,17 +216,19 @@ async fn check_cni_plugins(kubelet: Arc<Kubelet>, bin_dir: PathBuf) {
 fn start_network(
     loops: &mut Loops,
     agent: &Agent,
-    settings: &Settings,
+    kubelet: &Arc<Kubelet>,
     services: Cache<Service>,
     masters: Option<Discovered>,
 ) {
+    let settings = &kubelet.settings;
     let slices = watch_endpoint_slices(agent.client.clone(), agent.stop.clone());
     if let Some(masters) = masters {
         masters.follow(&slices);
     }
 
     let peers = peers::watch(agent.client.clone(), agent.stop.clone());
-    let network = Network::open(agent.flags.network_config(), agent.name.clone(), peers, services, slices);
+    let choice = network::mode::watch(agent.flags.pod_network, agent.client.clone(), agent.stop.clone());
+    let network = Network::open(agent.flags.network_config(), agent.name.clone(), peers, services, slices, choice);
     if let Some(enforcer) = settings.network_policy.clone() {
         let sources = Sources {
             client: agent.client.clone(),
@@ -237,7 +239,7 @@ fn start_network(
         network.enforce_policies(loops, enforcer, sources);
     }
     network.check_itself(loops, agent.client.clone(), agent.nodes.clone(), settings.network_policy.clone());
-    network.start(settings.runtime.clone(), agent.nodes.clone(), agent.view.clone(), loops, &agent.stop);
+    network.start(kubelet.clone(), agent.nodes.clone(), agent.view.clone(), loops, &agent.stop);
 }
 
 fn start_volume_maintenance(loops: &mut Loops, agent: &Agent, kubelet: Arc<Kubelet>, volumes: Arc<NodeVolumes>) {

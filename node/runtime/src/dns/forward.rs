@@ -7,6 +7,7 @@
 //! - Against spoofing, each query gets a random ID and a new socket, and a response must match its ID and question.
 //! - A failed server is checked with a copy of a query in the background, so that no client waits for it.
 
+use arc_swap::ArcSwap;
 use hickory_proto::{op::Message, rr::Name};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -44,30 +45,36 @@ impl std::str::FromStr for StubDomain {
     }
 }
 
+/// The servers for the names that no stub domain has.
+pub(crate) type Upstreams = Arc<ArcSwap<Vec<SocketAddr>>>;
+
 /// Queries the upstream servers in turn, the healthy ones first.
 pub(super) struct Forwarder {
-    upstreams: Vec<SocketAddr>,
+    upstreams: Upstreams,
     pub(super) stub_domains: Vec<StubDomain>,
     cache: super::cache::Cache,
     health: Arc<Health>,
 }
 
 impl Forwarder {
-    pub(super) fn new(upstreams: Vec<SocketAddr>) -> Self {
+    pub(super) fn following(upstreams: Upstreams) -> Self {
         Self { upstreams, stub_domains: Vec::new(), cache: Default::default(), health: Arc::default() }
     }
 
     /// Whether there is an upstream server for the query's name.
     pub(super) fn has_server_for(&self, query: &[u8]) -> bool {
-        !self.upstreams.is_empty() || !self.servers(query).is_empty()
+        !self.upstreams.load().is_empty() || !self.servers(query).is_empty()
     }
 
     /// Those of the longest stub domain that has the query's name, or the default ones.
-    fn servers(&self, query: &[u8]) -> &[SocketAddr] {
+    fn servers(&self, query: &[u8]) -> Vec<SocketAddr> {
         let name = Message::from_vec(query).ok().and_then(|query| Some(query.queries.first()?.name().clone()));
         let matching =
             self.stub_domains.iter().filter(|stub| name.as_ref().is_some_and(|name| stub.domain.zone_of(name)));
-        matching.max_by_key(|stub| stub.domain.num_labels()).map_or(&self.upstreams, |stub| &stub.servers)
+        match matching.max_by_key(|stub| stub.domain.num_labels()) {
+            Some(stub) => stub.servers.clone(),
+            None => self.upstreams.load().to_vec(),
+        }
     }
 
     /// The first answer any upstream gives to `query`, under the query's own identifier.
@@ -82,13 +89,13 @@ impl Forwarder {
         let servers = self.servers(query);
 
         // A copy of the query checks a failed server, so that no client waits for it.
-        for upstream in self.health.take_due_checks(servers) {
+        for upstream in self.health.take_due_checks(&servers) {
             let health = self.health.clone();
             let question = question.clone();
             tokio::spawn(async move { exchange(&health, upstream, &question, tcp).await });
         }
 
-        for upstream in self.health.in_order(servers) {
+        for upstream in self.health.in_order(&servers) {
             if let Some(mut answer) = exchange(&self.health, upstream, &question, tcp).await {
                 self.cache.put(rest, tcp, &answer);
                 answer.get_mut(..2)?.copy_from_slice(id);
@@ -152,6 +159,13 @@ async fn ask_tcp(upstream: SocketAddr, question: &[u8]) -> std::io::Result<Vec<u
 }
 
 #[cfg(test)]
+impl Forwarder {
+    pub(super) fn new(upstreams: Vec<SocketAddr>) -> Self {
+        Self::following(Arc::new(ArcSwap::from_pointee(upstreams)))
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use hickory_proto::{op::Query, rr::RecordType};
 
@@ -169,6 +183,9 @@ mod tests {
             query.add_query(Query::query(Name::from_ascii(name).unwrap(), RecordType::A));
             assert_eq!(forwarder.servers(&query.to_vec().unwrap())[0].to_string(), server);
         }
+
+        forwarder.upstreams.store(Arc::new(vec!["192.0.2.9:53".parse().unwrap()]));
+        assert_eq!(forwarder.servers(&[])[0].to_string(), "192.0.2.9:53");
         assert!("corp.test=dns.corp.test".parse::<StubDomain>().is_err());
     }
 }

@@ -8,8 +8,8 @@ use std::{
 };
 
 use flate2::{Compression, write::GzEncoder};
-use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
-use xebec_node_core::{pod, validate::path_component};
+use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod};
+use xebec_node_core::{actual::State, pod, validate::path_component};
 
 use super::Kubelet;
 
@@ -117,8 +117,8 @@ pub async fn rotate_logs(kubelet: Arc<Kubelet>, bytes_max: u64, files_max: usize
             () = tokio::time::sleep(ROTATE_PERIOD) => {}
         }
         for pod in kubelet.pods() {
-            for container in pod::container_statuses(&pod) {
-                if let Err(error) = rotate(&kubelet, &pod, container, bytes_max, files_max).await {
+            for (id, paths) in running_containers(&kubelet, &pod).await {
+                if let Err(error) = rotate(&kubelet, &id, paths, bytes_max, files_max).await {
                     tracing::warn!(pod = pod::name(&pod), %error, "failed to rotate container logs");
                 }
             }
@@ -126,18 +126,32 @@ pub async fn rotate_logs(kubelet: Arc<Kubelet>, bytes_max: u64, files_max: usize
     }
 }
 
-async fn rotate(
-    kubelet: &Kubelet,
-    pod: &Pod,
-    container: &ContainerStatus,
-    bytes_max: u64,
-    files_max: usize,
-) -> io::Result<()> {
-    let id = match container.container_id.as_ref().and_then(|id| id.split_once("://")) {
-        Some((_, id)) if container.state.as_ref().is_some_and(|state| state.running.is_some()) => id,
-        _ => return Ok(()),
+/// Their IDs and logs. While a postStart hook runs, the pod's status lags, so then the runtime is asked.
+async fn running_containers(kubelet: &Kubelet, pod: &Pod) -> Vec<(String, LogPaths)> {
+    let running_id = |status: &ContainerStatus| {
+        status.state.as_ref()?.running.as_ref()?;
+        Some(status.container_id.as_ref()?.split_once("://")?.1.to_owned())
     };
-    let paths = LogPaths::of(kubelet, pod, &container.name, container.restart_count.unsigned_abs());
+    let may_be_in_hook = |container: &Container| {
+        container.lifecycle.as_ref().is_some_and(|lifecycle| lifecycle.post_start.is_some())
+            && pod::container_status(pod, &container.name).and_then(running_id).is_none()
+    };
+
+    if !pod::has_ended(pod)
+        && pod::long_running_containers(pod).any(may_be_in_hook)
+        && let Ok(actual) = kubelet.settings.runtime.observe(pod::uid(pod)).await
+    {
+        let running = actual.containers.into_iter().filter(|container| container.state == State::Running);
+        return running.map(|found| (found.id, LogPaths::of(kubelet, pod, &found.name, found.restart_count))).collect();
+    }
+
+    let of_status = |status: &ContainerStatus| {
+        Some((running_id(status)?, LogPaths::of(kubelet, pod, &status.name, status.restart_count.unsigned_abs())))
+    };
+    pod::container_statuses(pod).filter_map(of_status).collect()
+}
+
+async fn rotate(kubelet: &Kubelet, id: &str, paths: LogPaths, bytes_max: u64, files_max: usize) -> io::Result<()> {
     match fs::metadata(paths.current()) {
         Ok(current) if current.len() <= bytes_max => return Ok(()),
         Ok(_) => fs::rename(paths.current(), paths.rotated_name())?,

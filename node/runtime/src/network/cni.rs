@@ -13,7 +13,7 @@ use xebec_node_core::{
     pod_network::{self, Peer},
 };
 
-use super::{Network, firewall};
+use super::{Network, firewall, mode};
 use crate::{
     network_checkpoint::Checkpoint,
     nftables::{self, Table},
@@ -33,7 +33,10 @@ impl Network {
                 wake.notify_one();
             }
         });
-        self.wait_for_masters().await;
+        let wake = changed.clone();
+        self.choice.cache.on_change(move |_| wake.notify_one());
+        self.enable_forwarding();
+        self.wait_for_mode().await;
 
         let key = ObjectKey::cluster(&self.node_name);
         let mut table = Table::new(["inet", egress::TABLE, egress::CHAIN]);
@@ -43,6 +46,7 @@ impl Network {
         former_ranges.extend(pod_addresses::configured_ranges(&self.cni_config()));
 
         loop {
+            self.enable_forwarding();
             let ranges = self.nodes.cache.get(&key).map(|node| Peer::of(&node).ranges).unwrap_or_default();
             if !ranges.is_empty() {
                 former_ranges.retain(|range| !ranges.contains(range));
@@ -93,7 +97,7 @@ impl Network {
         let (uplink, _) = interfaces.iter().find(|(_, subnet)| subnet.addr() == own)?;
         let uplink_mtu = link_mtu(uplink).await.filter(|mtu| *mtu <= MTU_MAX)?;
 
-        let mode = self.config.pod_network;
+        let mode = mode::effective(self.config.pod_network, &self.choice.cache);
         let links: Vec<IpNet> = interfaces.iter().map(|(_, subnet)| *subnet).collect();
         let hops = pod_network::hops(mode, &links, self.nodes.cache.list().iter().map(|node| Peer::of(node)));
         Some(pod_network::pod_mtu(mode, own, uplink_mtu, &hops))
