@@ -13,6 +13,9 @@ pub const ENCRYPTION_FLAG: &str = "encryption-provider-config";
 pub const KUBELET_INSECURE_FLAG: &str = "kubelet-insecure-tls";
 /// The entries of a node that leaves the pod network, Services and DNS to other software.
 pub const OTHER_NETWORK: [&str; 3] = ["pod-network=none", "disable-proxy", "disable-dns"];
+/// The entries on which all nodes must agree, and which a joining node so takes from a master.
+pub const INHERITED_NETWORK: [&str; 5] =
+    ["pod-network=none", "pod-network=vxlan", "pod-network=cloud", "disable-proxy", "disable-dns"];
 /// How the names of flags end whose value is a file that is read. Those of logs and directories end in `path` and `dir`.
 const FILE_SUFFIXES: [&str; 5] = ["file", "config", "-certificate", "-key", "-authority"];
 /// The fields by which kubeconfigs, and admission and authorization configurations, name further files.

@@ -52,7 +52,6 @@ enum Rule {
     Has(&'static str),
     DefaultOrHas(&'static str),
     Lacks(&'static str),
-    AtLeast(u64),
     DefaultOrAtLeast(u64),
     DefaultOrLoopback,
 }
@@ -67,8 +66,8 @@ const FLAG_CONTROLS: [(&str, &str, &str, &str, Rule); 21] = [
     ("1.2.11", "each pod pulls its images", "apiserver", "enable-admission-plugins", Rule::Has("AlwaysPullImages")),
     ("1.2.12", "the plugin ServiceAccount", "apiserver", "disable-admission-plugins", Rule::Lacks("ServiceAccount")),
     ("1.2.16", "an audit log", "apiserver", "audit-log-path", Rule::Set),
-    ("1.2.17", "audit logs are kept for 30 days", "apiserver", "audit-log-maxage", Rule::AtLeast(30)),
-    ("1.2.18", "ten old audit logs are kept", "apiserver", "audit-log-maxbackup", Rule::AtLeast(10)),
+    ("1.2.17", "audit logs are kept for 30 days", "apiserver", "audit-log-maxage", Rule::DefaultOrAtLeast(30)),
+    ("1.2.18", "ten old audit logs are kept", "apiserver", "audit-log-maxbackup", Rule::DefaultOrAtLeast(10)),
     ("1.2.19", "audit logs are rotated at 100 MB", "apiserver", "audit-log-maxsize", Rule::DefaultOrAtLeast(100)),
     ("1.2.30", "pods' tokens are short-lived", "apiserver", "service-account-extend-token-expiration", Rule::False),
     ("1.3.1", "ended pods are deleted", "controllers", "terminated-pod-gc-threshold", Rule::DefaultOrAtLeast(1)),
@@ -110,7 +109,6 @@ impl Rule {
             Self::Has(name) => (has(name), format!("add {name} to {flag}")),
             Self::DefaultOrHas(name) => (last.is_none() || has(name), format!("add {name} to {flag}")),
             Self::Lacks(name) => (!has(name), format!("remove {name} from {flag}")),
-            Self::AtLeast(least) => (number >= Some(least), format!("set {flag}={least}")),
             Self::DefaultOrAtLeast(least) => (last.is_none() || number >= Some(least), format!("remove {flag}")),
             Self::DefaultOrLoopback => {
                 let is_loopback = |value: &str| ["127.", "::1", "[::1]"].iter().any(|start| value.starts_with(start));
@@ -167,7 +165,7 @@ mod tests {
 
     #[test]
     fn the_manuals_settings_meet_what_the_defaults_do_not() {
-        let by_default = ["1.2.3", "1.2.11", "1.2.16", "1.2.17", "1.2.18", "1.2.30", "3.2.1"];
+        let by_default = ["1.2.3", "1.2.11", "1.2.16", "1.2.30", "3.2.1"];
         assert_eq!(in_state(&check_flags(&json!({})), State::Fail), by_default);
 
         let page = include_str!("../../../docs/hardening.md");

@@ -1,6 +1,7 @@
 //! Backup archives in an S3 bucket.
 
 use std::{
+    collections::BTreeMap,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -9,9 +10,10 @@ use anyhow::{Context as _, Result, bail};
 use futures::TryStreamExt as _;
 use object_store::{
     ClientOptions, ObjectStore as _, ObjectStoreExt as _, RetryConfig, WriteMultipart,
-    aws::{AmazonS3, AmazonS3Builder},
+    aws::{AmazonS3, AmazonS3Builder, Checksum},
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use xebec_client::aws_http::AwsHttp;
 
 use super::directory::{Directory, checksum};
 use crate::{
@@ -36,18 +38,32 @@ const RESUME_MAX: Duration = Duration::from_hours(24);
 /// The objects below a prefix.
 pub struct Bucket {
     writer: AmazonS3,
+    /// For a service other than AWS, if `writer` is refused: one that adds checksums.
+    checksum_writer: Option<AmazonS3>,
     reader: AmazonS3,
     prefix: object_store::path::Path,
-    url: String,
+    pub url: String,
 }
 
 impl Bucket {
     pub fn open(settings: &S3) -> Result<Self> {
         let (bucket, prefix) = split_s3_url(&settings.url).context("not an s3:// URL")?;
-        let client = |options| anyhow::Ok(builder(settings, options)?.with_bucket_name(bucket).build()?);
+        let variables = variables()?;
+        let http = AwsHttp::new(|name| variables.get(name).cloned())?;
+        let client =
+            |options| builder(settings, &variables, options).with_http_connector(http.clone()).with_bucket_name(bucket);
+
+        // A bucket with Object Lock takes no part without a checksum. Not every compatible service knows this header.
+        let plain = client(ClientOptions::new().with_timeout(WRITE_TIMEOUT));
+        let with_checksums = plain.clone().with_checksum_algorithm(Checksum::SHA256).build()?;
+        let is_aws = settings.endpoint.is_none() && !variables.keys().any(|name| name.starts_with("AWS_ENDPOINT"));
+        let (writer, checksum_writer) =
+            if is_aws { (with_checksums, None) } else { (plain.build()?, Some(with_checksums)) };
+
         Ok(Self {
-            writer: client(ClientOptions::new().with_timeout(WRITE_TIMEOUT))?,
-            reader: client(ClientOptions::new().with_timeout_disabled().with_read_timeout(READ_TIMEOUT))?,
+            writer,
+            checksum_writer,
+            reader: client(ClientOptions::new().with_timeout_disabled().with_read_timeout(READ_TIMEOUT)).build()?,
             prefix: prefix.into(),
             url: settings.url.trim_end_matches('/').to_owned(),
         })
@@ -74,7 +90,7 @@ impl Bucket {
 
         match self.download(&copy).await {
             // Write-only credentials are a common precaution.
-            Err(error) if matches!(error.downcast_ref(), Some(object_store::Error::PermissionDenied { .. })) => {
+            Err(error) if is_denied(&error) => {
                 tracing::warn!(url = self.url, "failed to verify an upload: the credentials may not read it");
                 return Ok(());
             }
@@ -99,17 +115,14 @@ impl Bucket {
 
     /// Uploads a file under its own name. The object appears only when it is complete.
     async fn upload(&self, file: &Path) -> Result<()> {
-        let upload = async {
-            let mut source = tokio::fs::File::open(file).await?;
-            let mut parts = WriteMultipart::new(self.writer.put_multipart(&self.key(file)).await?);
-            if let Err(error) = copy(&mut source, &mut parts).await {
-                // S3 charges for the parts until then; the first error is the one to report.
-                parts.abort().await.ok();
-                return Err(error);
-            }
-            Ok(parts.finish().await.map(drop)?)
-        };
-        upload.await.with_context(|| format!("failed to upload {} to {}", file.display(), self.url))
+        let key = self.key(file);
+        let mut uploaded = upload(&self.writer, file, &key).await;
+        if let (Err(error), Some(writer)) = (&uploaded, &self.checksum_writer)
+            && !is_denied(error)
+        {
+            uploaded = upload(writer, file, &key).await.or(uploaded);
+        }
+        uploaded.with_context(|| format!("failed to upload {} to {}", file.display(), self.url))
     }
 
     /// Writes the object that has the file's name.
@@ -130,19 +143,18 @@ impl Bucket {
     }
 }
 
-fn builder(settings: &S3, options: ClientOptions) -> Result<AmazonS3Builder> {
+/// Whether the credentials lack the permission.
+pub fn is_denied(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(object_store::Error::PermissionDenied { .. }))
+}
+
+fn builder(settings: &S3, variables: &BTreeMap<String, String>, options: ClientOptions) -> AmazonS3Builder {
     let retry = RetryConfig { max_retries: RETRIES_MAX, retry_timeout: RESUME_MAX, ..RetryConfig::default() };
     let mut builder = AmazonS3Builder::new().with_client_options(options).with_retry(retry);
     // Archives are deleted one at a time, and some compatible services lack the bulk request.
     builder = builder.with_disable_bulk_delete(true);
-    // A bucket with Object Lock takes no part without a checksum. Not every compatible service knows this header.
-    let has_endpoint =
-        settings.endpoint.is_some() || aws_variables()?.iter().any(|(name, _)| name.starts_with("AWS_ENDPOINT"));
-    if !has_endpoint {
-        builder = builder.with_checksum_algorithm(object_store::aws::Checksum::SHA256);
-    }
 
-    for (name, value) in aws_variables()? {
+    for (name, value) in variables.iter().filter(|(name, _)| name.starts_with("AWS_")) {
         if let Ok(key) = name.to_ascii_lowercase().parse() {
             builder = builder.with_config(key, value);
         }
@@ -158,18 +170,38 @@ fn builder(settings: &S3, options: ClientOptions) -> Result<AmazonS3Builder> {
     if let (Some(id), Some(secret)) = (&settings.access_key_id, &settings.secret_access_key) {
         builder = builder.with_access_key_id(id).with_secret_access_key(secret);
     }
-    Ok(builder)
+    builder
 }
 
-/// The `AWS_*` variables of the services' file, so that commands have the same credentials, and then those of this process.
+/// Each value that an `AWS_*` variable has, in the services' file or in this process.
 pub fn aws_variables() -> Result<Vec<(String, String)>> {
+    Ok(assignments()?.into_iter().filter(|(name, _)| name.starts_with("AWS_")).collect())
+}
+
+fn variables() -> Result<BTreeMap<String, String>> {
+    Ok(assignments()?.into_iter().collect())
+}
+
+/// Those of the services' file, so that commands have the same credentials and proxy, and then those of this process.
+fn assignments() -> Result<Vec<(String, String)>> {
     let file = files::read_optional(ENVIRONMENT_FILE.as_ref())?.unwrap_or_default();
     let of_file = file.lines().filter_map(|line| line.split_once('='));
     let of_file =
         of_file.map(|(name, value)| (name.trim().to_owned(), value.trim().trim_matches(['"', '\'']).to_owned()));
     let of_process =
         std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-    Ok(of_file.chain(of_process).filter(|(name, _)| name.starts_with("AWS_")).collect())
+    Ok(of_file.chain(of_process).collect())
+}
+
+async fn upload(writer: &AmazonS3, file: &Path, key: &object_store::path::Path) -> Result<()> {
+    let mut source = tokio::fs::File::open(file).await?;
+    let mut parts = WriteMultipart::new(writer.put_multipart(key).await?);
+    if let Err(error) = copy(&mut source, &mut parts).await {
+        // S3 charges for the parts until then; the first error is the one to report.
+        parts.abort().await.ok();
+        return Err(error);
+    }
+    Ok(parts.finish().await.map(drop)?)
 }
 
 async fn copy(source: &mut tokio::fs::File, parts: &mut WriteMultipart) -> Result<()> {
@@ -179,6 +211,46 @@ async fn copy(source: &mut tokio::fs::File, parts: &mut WriteMultipart) -> Resul
         match source.read(&mut buffer).await? {
             0 => return Ok(()),
             length => parts.write(&buffer[..length]),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::Timestamp;
+
+    use super::*;
+    use crate::{
+        backup::fake_s3::{FakeS3, Policy},
+        testing,
+    };
+
+    async fn upload_to(policy: Policy) -> (Result<()>, Vec<String>) {
+        let (dir, machine) = testing::machine("backup: {directory: DIR/backups}");
+        let directory = Directory::of(&machine);
+        let archive = directory.publish(dir.path().join("config.yaml"), "manual", Timestamp::UNIX_EPOCH).await.unwrap();
+        let service = FakeS3::start(policy).await;
+
+        let bucket = Bucket::open(&service.settings).unwrap();
+        (bucket.upload_from(&directory, &archive, dir.path().join("staging")).await, service.keys())
+    }
+
+    #[tokio::test]
+    async fn an_archive_reaches_a_bucket_that_is_write_only_or_locked() {
+        for policy in [Policy::Open, Policy::WriteOnly, Policy::Locked] {
+            let (uploaded, keys) = upload_to(policy).await;
+            uploaded.unwrap();
+            assert_eq!(keys.len(), 1, "{policy:?}");
+        }
+        assert!(is_denied(&upload_to(Policy::Closed).await.0.unwrap_err()));
+    }
+
+    #[tokio::test]
+    async fn the_probe_needs_only_the_permission_to_write_and_leaves_no_object() {
+        for (policy, is_writable) in [(Policy::WriteOnly, true), (Policy::Closed, false)] {
+            let service = FakeS3::start(policy).await;
+            assert_eq!(Bucket::open(&service.settings).unwrap().check_writable().await.is_ok(), is_writable);
+            assert!(service.keys().is_empty());
         }
     }
 }

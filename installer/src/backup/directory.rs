@@ -87,15 +87,19 @@ impl Directory {
         }
     }
 
-    /// Oldest first.
-    pub async fn list(&self) -> Result<Vec<Archive>> {
-        let paths = self.call(LIST_TIMEOUT, |dir| match fs::read_dir(dir) {
+    /// Everything in the directory, whoever's it is.
+    pub async fn paths(&self) -> Result<Vec<PathBuf>> {
+        let read = |dir: &Path| match fs::read_dir(dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
             entries => entries?.map(|entry| Ok(entry?.path())).collect(),
-        });
+        };
+        self.call(LIST_TIMEOUT, read).await
+    }
 
+    /// Oldest first.
+    pub async fn list(&self) -> Result<Vec<Archive>> {
         let mut archives: Vec<_> =
-            paths.await?.into_iter().filter_map(|path| Archive::parse(&self.owner, path)).collect();
+            self.paths().await?.into_iter().filter_map(|path| Archive::parse(&self.owner, path)).collect();
         archives.sort();
         Ok(archives)
     }

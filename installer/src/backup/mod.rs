@@ -5,7 +5,10 @@ pub mod bucket;
 pub mod destinations;
 pub mod directory;
 mod doomed_claims;
+#[cfg(test)]
+pub mod fake_s3;
 pub mod missing_keys;
+pub mod retention;
 pub mod revocations;
 mod snapshot;
 mod space;

@@ -21,6 +21,7 @@ use super::{
     config_rollback::Rollback,
     config_show, install,
     output::{OutputFlags, one_line},
+    pod_network,
 };
 use crate::{
     files,
@@ -71,6 +72,12 @@ enum Action {
     Apply(RolloutFlags),
     /// On a master: apply an earlier revision of the cluster's configuration
     Rollback(Rollback),
+    /// On a master: show or change how pods reach the pods of other nodes
+    PodNetwork {
+        /// The new mode [default: print the current one]
+        #[arg(value_enum)]
+        mode: Option<pod_network::Mode>,
+    },
     /// Record the ranges and the domain in config.yaml as the cluster's. Existing pods and Services keep their addresses
     Adopt {
         /// Confirm that a range or the domain changes
@@ -87,6 +94,7 @@ pub(super) async fn run(flags: ConfigFlags, check_args: CheckArgs) -> Result<()>
         Action::Diff(output) => config_show::diff(&Machine::load_master(dir)?, output).await?,
         Action::Apply(flags) => config_apply::apply(&Machine::load_master(dir)?, flags, check_args).await?,
         Action::Rollback(flags) => flags.run(&Machine::load_master(dir)?, check_args).await?,
+        Action::PodNetwork { mode } => pod_network::run(&Machine::load_master(dir)?, mode).await?,
         Action::Adopt { force } => adopt(&Machine::load(dir)?, force).await?,
     }
     Ok(())

@@ -17,6 +17,7 @@ use super::{
     join_node, kubernetes_version,
     node_flags::NodeFlags,
     output::{PlanFlags, carry_out},
+    pod_network,
     prepared::Prepared,
     token::{self, JoinRole},
 };
@@ -168,7 +169,10 @@ impl Init {
                 machine.save()
             }
             Step::WriteIngress => ingress::manifests(&self.ingress_image).install(machine),
-            Step::StartMaster => self.start_master(machine).await,
+            Step::StartMaster => {
+                self.start_master(machine).await?;
+                pod_network::choose_for_new_cluster(machine).await
+            }
             Step::StartNode => {
                 self.node.apply(machine)?;
                 join_node::beside_master(machine).await

@@ -12,7 +12,7 @@ use serde_json::json;
 use xebec_api::typed::enums::{ConditionStatus, NodeConditionType};
 use xebec_client::{ConnectOptions, Connection};
 use xebec_installer_core::{
-    args::{self, OTHER_NETWORK},
+    args::{self, INHERITED_NETWORK},
     plans::join_node::{self, Credentials, ExistingNode, Observation, Step},
 };
 use xebec_node_core::cluster_id::ClusterId;
@@ -115,12 +115,12 @@ async fn warn_of_blocked_ports(machine: &Machine, master: IpAddr) {
     }
 }
 
-/// A new node leaves to other software the parts of the network that the master's configuration does.
+/// A new node sets up its network as the master's configuration does.
 fn adopt_network(machine: &mut Machine, published: &str) {
     if machine.installation.node.is_some() {
         return;
     }
-    for arg in OTHER_NETWORK {
+    for arg in INHERITED_NETWORK {
         if published.split(' ').any(|each| each == arg) && machine.config.node_arg(args::split(arg).0).is_none() {
             errln!("args.node gets `{arg}`, as on the master");
             machine.config.args.node.push(arg.to_owned());

@@ -19,6 +19,7 @@ mod kubernetes_version;
 pub mod member;
 mod node_flags;
 mod output;
+mod pod_network;
 mod prepared;
 #[cfg(test)]
 mod released_tests;

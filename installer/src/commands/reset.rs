@@ -257,10 +257,11 @@ fn remove_network() -> Result<()> {
         shell::run("nft", &["delete", line])?;
     }
 
-    // The protocol number of the node's routes to other nodes' pods.
-    shell::run("ip", &["route", "flush", "proto", "88"])?;
-    if Path::new("/proc/net/if_inet6").exists() {
-        shell::run("ip", &["-6", "route", "flush", "proto", "88"])?;
+    for protocol in [xebec_node_core::pod_network::PROTOCOL, xebec_node_core::service_routes::PROTOCOL] {
+        shell::run("ip", &["route", "flush", "proto", protocol])?;
+        if Path::new("/proc/net/if_inet6").exists() {
+            shell::run("ip", &["-6", "route", "flush", "proto", protocol])?;
+        }
     }
 
     for link in ["dummy-xebec", "xebec-dns", "xebec-vxlan"] {

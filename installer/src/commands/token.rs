@@ -19,7 +19,7 @@ use kube::{
 use rand::RngExt as _;
 use serde_json::{from_value, json};
 use xebec_client::{ConnectOptions, Connection};
-use xebec_installer_core::args::{self, OTHER_NETWORK};
+use xebec_installer_core::args::{self, INHERITED_NETWORK};
 
 use super::{Location, output::OutputFlags, prepared::Prepare};
 use crate::endpoint::Endpoint;
@@ -260,7 +260,7 @@ async fn publish_cluster_config(machine: &Machine, client: &Client) -> Result<()
     let data = json!({
         "cluster": json!(running)["cluster"].to_string(),
         "fingerprint": Keys::load(machine)?.fingerprint(),
-        "nodeArgs": OTHER_NETWORK.into_iter().filter(has).collect::<Vec<_>>().join(" "),
+        "nodeArgs": INHERITED_NETWORK.into_iter().filter(has).collect::<Vec<_>>().join(" "),
     });
 
     let config_map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": data});

@@ -27,6 +27,7 @@ use xebec_installer_core::{
 use xebec_machine::supervision;
 
 use super::{
+    aging,
     api_server::ApiServer,
     configuration,
     control_plane::{ControlPlane, check_reconciling},
@@ -138,6 +139,7 @@ impl Evidence {
         };
         Box::pin(evidence.probe(machine, deadline)).await;
 
+        evidence.findings.extend(aging::of_authorities(machine, evidence.seen.now));
         let restarting = supervision::read(&machine.master_dir());
         if !restarting.is_empty() {
             evidence.own_report().restarting_children = report::children(restarting);
@@ -172,7 +174,7 @@ impl Evidence {
             return self.check_only(LOCAL_CHECKS);
         };
 
-        let (stored, writes, servers, cluster, virtual_ip, former_masters, configuration) = tokio::join!(
+        let (stored, writes, servers, cluster, virtual_ip, former_masters, configuration, old_archives) = tokio::join!(
             deadline.limit(read_store(machine, nearest)),
             join_all(healthy.iter().map(|member| deadline.limit(masters::write(machine, member.address)))),
             join_all(healthy.iter().map(|member| masters::probe_api_server(machine, member.address, deadline))),
@@ -180,6 +182,7 @@ impl Evidence {
             deadline.limit(retry(FAILOVER_MAX, async || masters::probe_virtual_ip(machine, survey).await)),
             deadline.limit(masters::running_former_masters(machine, survey, nearest)),
             deadline.limit(configuration::findings(machine)),
+            deadline.limit(aging::of_old_archives(machine, survey.members())),
         );
 
         if let Some((reports, record)) =
@@ -192,6 +195,7 @@ impl Evidence {
         self.seen.former_masters = former_masters.unwrap_or_default();
         // This master's store is reported if it cannot be read.
         self.findings.extend(configuration.unwrap_or_default());
+        self.findings.extend(old_archives.unwrap_or_default());
         self.add_writes(&healthy, writes);
 
         let servers = self.add_servers(&healthy, servers);

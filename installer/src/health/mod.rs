@@ -1,6 +1,7 @@
 //! Gathers the [`Evidence`] for the [list of what must work](xebec_installer_core::health), and compares that list across the steps
 //! of a change. The commands and a master's maintenance share it.
 
+mod aging;
 mod api_server;
 mod configuration;
 pub mod control_plane;

@@ -29,7 +29,7 @@ pub async fn configure(machine: &Machine, dry_run: bool) -> Result<()> {
     let built_in = shell::run("containerd", &["config", "default"]).unwrap_or_default();
     let Some(wanted) = configuration(&found, &built_in) else { return Ok(()) };
 
-    // The new file imports no others.
+    // Those are the operator's settings too.
     if files::has_entries(&Path::new(DIR).join("conf.d")) {
         return Ok(());
     }

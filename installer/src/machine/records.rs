@@ -29,6 +29,10 @@ pub const MANIFEST_JOBS_PREFIX: &str = "/xebec/manifest-jobs/";
 pub const PREPARED_TOKENS_KEY: &str = "/xebec/prepared-tokens";
 /// The members from before the last restore; bound to a lease.
 pub const FORMER_MASTERS_KEY: &str = "/xebec/former-masters";
+/// When the cluster began to delete the archives of former masters.
+pub const RETENTION_START_KEY: &str = "/xebec/retention-start";
+/// Followed by a master's name: by directory or bucket, the former masters whose archives from before that time it finds there.
+pub const OLD_ARCHIVES_PREFIX: &str = "/xebec/old-archives/";
 /// The latest [`Record`](xebec_installer_core::health::Record) of the cluster's health.
 pub const HEALTH_KEY: &str = "/xebec/health";
 /// Written by `xebec status`, to see that the store takes writes.

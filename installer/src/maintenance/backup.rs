@@ -1,14 +1,12 @@
 //! Scheduled backups, their upload and their retention.
 
-use std::{
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{path::PathBuf, time::Duration};
 
 use anyhow::Result;
 use jiff::{SignedDuration, Timestamp};
+use tokio::time::Instant;
 
-use super::State;
+use super::{State, retention::Expiry};
 use crate::{
     backup::{
         self, Kind,
@@ -23,6 +21,11 @@ use crate::{
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The pause after a failed backup doubles up to this.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
+/// Time between listings of a bucket in which `status` names old archives. Each costs a request.
+const BUCKET_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The newest archive that is in the bucket, and when the bucket was last looked at.
+type Uploaded = Option<(PathBuf, Instant)>;
 
 /// Takes a backup whenever the newest scheduled one is older than the interval. A test copy takes none.
 pub(super) async fn on_schedule(state: &State) -> Result<()> {
@@ -39,17 +42,24 @@ pub(super) async fn on_schedule(state: &State) -> Result<()> {
 
     let mut uploaded = None;
     let mut pause = CHECK_INTERVAL;
+    let mut expiry = Expiry::new(state)?;
 
     loop {
+        expiry.exchange().await;
         let listed = list(state, &directory).await;
         let is_listed = listed.is_ok();
         let attempt = async {
             let mut archives = listed?;
+            let mut taken = None;
             if is_due(&archives, machine.config.backup.interval, Timestamp::now()) {
-                take_and_expire(machine, &directory).await?;
+                let path = backup::take(machine, &directory, Kind::Scheduled).await?;
+                tracing::info!(path = %path.display(), "backup taken and verified");
+                taken = Some(path);
                 archives = list(state, &directory).await?;
             }
-            upload_newest(machine, &directory, &archives, &mut uploaded).await
+
+            expiry.of_directory(&directory, taken.as_deref()).await?;
+            upload_newest(machine, &directory, &archives, &mut uploaded, &mut expiry).await
         };
 
         let error = attempt.await.err().map(|error| format!("{error:#}"));
@@ -71,41 +81,34 @@ async fn list(state: &State, directory: &Directory) -> Result<Vec<Archive>> {
     Ok(archives)
 }
 
-async fn take_and_expire(machine: &Machine, directory: &Directory) -> Result<()> {
-    let path = backup::take(machine, directory, Kind::Scheduled).await?;
-    tracing::info!(path = %path.display(), "backup taken and verified");
-
-    for old in expired(&directory.list().await?, machine.config.backup.retain.get()).filter(|old| *old != path) {
-        directory.remove(old.to_owned()).await?;
-    }
-    Ok(())
-}
-
 /// Copies the newest scheduled archive to the bucket, and applies the retention there. `uploaded` remembers that it is done.
 async fn upload_newest(
     machine: &Machine,
     directory: &Directory,
     local: &[Archive],
-    uploaded: &mut Option<PathBuf>,
+    uploaded: &mut Uploaded,
+    expiry: &mut Expiry<'_>,
 ) -> Result<()> {
-    let settings = &machine.config.backup;
-    let Some(s3) = &settings.s3 else { return Ok(()) };
-    let newest = local.iter().rfind(|archive| archive.is_scheduled);
-    let Some(newest) = newest.filter(|newest| uploaded.as_ref() != Some(&newest.path)) else { return Ok(()) };
+    let Some(s3) = &machine.config.backup.s3 else { return Ok(()) };
+    let Some(newest) = local.iter().rfind(|archive| archive.is_scheduled) else { return Ok(()) };
 
+    let checked = uploaded.as_ref().filter(|(path, _)| *path == newest.path).map(|(_, at)| at.elapsed());
+    let is_watched = expiry.has_old_archives(s3.url.trim_end_matches('/'));
+    if checked.is_some_and(|ago| !is_watched || ago < BUCKET_CHECK_INTERVAL) {
+        return Ok(());
+    }
+
+    // Write-only credentials may not list. The newest archive is then uploaded once more after a restart.
     let bucket = Bucket::open(s3)?;
-    if !bucket.list().await?.iter().any(|name| newest.path.ends_with(name)) {
+    let is_there = checked.is_some()
+        || bucket.list().await.is_ok_and(|names| names.iter().any(|name| newest.path.ends_with(name)));
+    if !is_there {
         bucket.upload_from(directory, &newest.path, Kind::Scheduled.staging_dir(machine)).await?;
         tracing::info!(url = s3.url, "backup uploaded");
     }
 
-    let names = bucket.list().await?.into_iter();
-    let mut remote: Vec<_> = names.filter_map(|name| Archive::parse(&directory.owner, name)).collect();
-    remote.sort();
-    for old in expired(&remote, settings.retain.get()).filter(|old| !newest.path.ends_with(old)) {
-        bucket.delete(old).await?;
-    }
-    *uploaded = Some(newest.path.clone());
+    expiry.of_bucket(&bucket, &directory.owner, &newest.path).await?;
+    *uploaded = Some((newest.path.clone(), Instant::now()));
     Ok(())
 }
 
@@ -115,10 +118,6 @@ fn is_due(archives: &[Archive], interval: SignedDuration, now: Timestamp) -> boo
     !interval.is_zero() && !archives.iter().any(is_recent)
 }
 
-fn expired(archives: &[Archive], retain: usize) -> impl Iterator<Item = &Path> {
-    archives.iter().rev().filter(|archive| archive.is_scheduled).skip(retain).map(|archive| archive.path.as_path())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -126,21 +125,6 @@ mod tests {
     fn of_m1(names: &[&str]) -> Vec<Archive> {
         let owner = backup::directory::Owner { master: "m1".into(), cluster: "0a1b2c3d".into() };
         names.iter().filter_map(|name| Archive::parse(&owner, name.into())).collect()
-    }
-
-    #[test]
-    fn retention_deletes_only_this_masters_oldest_scheduled_archives() {
-        let archives = of_m1(&[
-            "m1-manual-20260101T000000Z.tar.gz",
-            "m10-scheduled-20260101T000000Z.tar.gz",
-            "m1-b-scheduled-20260101T000000Z.tar.gz",
-            "m1-scheduled-20260101T000000Z.tar.gz.keep",
-            "m1-scheduled-20260101T000000Z-ffffffff.tar.gz",
-            "m1-scheduled-20260102T000000Z.tar.gz",
-            "m1-scheduled-20260103T000000Z-0a1b2c3d.tar.gz.age",
-            "m1-scheduled-20260104T000000Z.tar.gz",
-        ]);
-        assert_eq!(expired(&archives, 2).collect::<Vec<_>>(), [Path::new("m1-scheduled-20260102T000000Z.tar.gz")]);
     }
 
     #[test]

@@ -15,6 +15,7 @@ mod manifests;
 pub(crate) mod node_requests;
 pub(crate) mod report;
 mod restart;
+pub(crate) mod retention;
 mod takeover;
 mod tasks;
 mod virtual_ip;

@@ -144,7 +144,7 @@ impl Maintenance {
             self.spawn("backup", &tasks_stop, backup::on_schedule)?,
             self.spawn("manifests", &tasks_stop, manifests::keep_applied)?,
             self.spawn("join", &tasks_stop, join_server::serve)?,
-            self.spawn("local-node", &tasks_stop, local_node::approve_serving_certificates)?,
+            self.spawn("local-node", &tasks_stop, local_node::keep_certified)?,
         ]);
 
         // Before the stop, a task returns without an error only for a restart.

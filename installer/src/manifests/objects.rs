@@ -60,9 +60,12 @@ impl Object {
         };
         let object = Self { api_version: text("apiVersion")?, kind: text("kind")?, name: text("metadata.name")?, body };
 
-        // It becomes a part of a URL.
-        if object.name.contains(['/', '%', '?', '#']) {
+        // No object has such a name, and it would address another URL.
+        if object.name.contains(['/', '%']) || [".", ".."].contains(&object.name.as_str()) {
             return Err(ParseError::Field { line, field: "metadata.name" });
+        }
+        if xebec_api::url::escape(object.namespace()) != object.namespace() {
+            return Err(ParseError::Field { line, field: "metadata.namespace" });
         }
         Ok(object)
     }
@@ -108,6 +111,15 @@ mod tests {
     fn json_objects_may_follow_each_other_and_a_list_may_be_empty() {
         let object = r#"{"apiVersion": "v1", "kind": "A", "metadata": {"name": "a"}}"#;
         assert_eq!(parse(&format!(r#"{object} {{"kind": "List"}} {object}"#)).unwrap().len(), 2);
+    }
+
+    #[test]
+    fn a_name_may_be_odd_but_addresses_no_other_url() {
+        let is_accepted = |metadata| parse(&format!("{{apiVersion: v1, kind: A, metadata: {metadata}}}")).is_ok();
+        assert!(is_accepted("{name: 'who? #1'}"));
+        for metadata in ["{name: a/b}", "{name: '..'}", "{name: a, namespace: 'b?c'}"] {
+            assert!(!is_accepted(metadata), "{metadata}");
+        }
     }
 
     #[test]

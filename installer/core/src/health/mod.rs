@@ -6,6 +6,7 @@
 //!
 //! A finding needs evidence of a failure. A master or node of an earlier release, which publishes none, causes no finding.
 
+pub mod aging;
 mod check;
 mod comparison;
 mod failed_calls;

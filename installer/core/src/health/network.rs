@@ -86,7 +86,7 @@ fn of_own_part(node: &str, Failure { part, since, error }: &Failure) -> Option<F
         Part::Forwarding => (
             Check::PodNetwork,
             "forwards no packets of its pods",
-            "run `systemctl restart xebec-node` there, and correct /etc/sysctl.d",
+            "find what keeps turning it off there, and correct /etc/sysctl.d",
         ),
         Part::Firewall => (
             Check::PodNetwork,
@@ -165,7 +165,7 @@ fn of_paths(node: &String, paths: &Paths<'_>) -> Finding {
     } else {
         format!(
             "No packets pass between the pods of {ends}: check `ip route` there, and that firewalls let the pod range and UDP port 8472 \
-             pass."
+             pass. Most clouds need VXLAN; see \"Pod network\" on the networking page."
         )
     };
 

@@ -31,6 +31,8 @@ pub struct SelfCheck {
     /// By node, when the certificate that it uses expires, in seconds since the epoch.
     pub expiring_nodes: BTreeMap<String, i64>,
     pub revoked_nodes: BTreeSet<String>,
+    /// The path of an audit log whose rotated files from an earlier release are past the retention.
+    pub old_audit_logs: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -110,6 +112,14 @@ pub fn findings(servers: &Servers, now: Timestamp) -> Vec<Finding> {
                 printable(error),
             );
             findings.push(Finding::failure(Check::WatchCaches, message).of(name));
+        }
+        if let Some(path) = &server.self_check.old_audit_logs {
+            let message = format!(
+                "{name} keeps rotated files of {} that an earlier release wrote, and that are past the default retention: move or \
+                 delete them, or set audit-log-maxage=0 and audit-log-maxbackup=0 to keep all.",
+                printable(path)
+            );
+            findings.push(Finding::warning(Check::Configuration, message).of(name));
         }
     }
 

@@ -14,13 +14,16 @@ use crate::machine::Machine;
 
 /// The node agent's chain in iptables' table `filter`.
 const AGENT_CHAIN: &str = "XEBEC-FORWARD";
-/// A node's ports for the masters, load balancers and VXLAN.
-const PORTS: [&str; 3] = ["10250/tcp", "10256/tcp", "8472/udp"];
+/// A node's TCP ports for the masters and for load balancers, which may be on any subnet.
+const TCP_PORTS: [u16; 2] = [10250, 10256];
+/// Whoever reaches this UDP port can send packets as any pod.
+const VXLAN_PORT: u16 = 8472;
 
 pub(super) fn check(machine: &Machine) -> Result<()> {
     let cluster = &machine.config.cluster;
     let ranges: Vec<IpNet> = [cluster.pod_cidr].into_iter().chain(cluster.secondary_pod_cidr).collect();
-    let managed = managed_commands(&ranges);
+    let nodes = own_subnet(machine.installation.address);
+    let managed = managed_commands(&ranges, nodes);
     // An installed node has the addresses that the probe would take.
     if machine.installation.node.is_some() || (managed.is_none() && !has_rules_that_drop()) {
         return Ok(());
@@ -31,8 +34,11 @@ pub(super) fn check(machine: &Machine) -> Result<()> {
         _ => Err(anyhow::anyhow!("only IPv4 is probed")),
     };
     let is_managed = managed.is_some();
-    let commands: String =
-        managed.unwrap_or_else(|| plain_commands(&ranges)).iter().map(|line| format!("\n      {line}")).collect();
+    let mut lines = managed.unwrap_or_else(|| plain_commands(&ranges, nodes));
+    lines.push(format!(
+        "# VXLAN is not authenticated: unless {nodes} has all nodes and nothing else, name each node instead"
+    ));
+    let commands: String = lines.iter().map(|line| format!("\n      {line}")).collect();
     match found {
         Ok(Reachability { pod_to_pod: false, .. }) => {
             bail!("the firewall drops packets that are forwarded between pods; run:{commands}")
@@ -47,6 +53,20 @@ pub(super) fn check(machine: &Machine) -> Result<()> {
         Err(error) => errln!("warning: failed to probe the firewall: {error:#}; pods may need:{commands}"),
     }
     Ok(())
+}
+
+/// Where the other nodes most likely are.
+fn own_subnet(address: IpAddr) -> IpNet {
+    let listed = shell::run("ip", &["-json", "address", "show", "to", &address.to_string()]).unwrap_or_default();
+    let links: Vec<Value> = serde_json::from_str(&listed).unwrap_or_default();
+
+    let mut addresses = links.iter().filter_map(|link| link["addr_info"].as_array()).flatten();
+    let prefix = addresses.find_map(|found| u8::try_from(found["prefixlen"].as_u64()?).ok());
+    prefix.and_then(|prefix| IpNet::new(address, prefix).ok()).map_or_else(|| address.into(), |subnet| subnet.trunc())
+}
+
+fn family(range: IpNet) -> &'static str {
+    if range.addr().is_ipv4() { "ip" } else { "ip6" }
 }
 
 /// Removes the node agent's rules from iptables.
@@ -115,18 +135,23 @@ fn probe_with_agent_rules(pod_cidr: Ipv4Net, dns: Ipv4Addr) -> Result<Reachabili
 }
 
 /// The commands for ufw or firewalld, if one of them is active.
-fn managed_commands(ranges: &[IpNet]) -> Option<Vec<String>> {
+fn managed_commands(ranges: &[IpNet], nodes: IpNet) -> Option<Vec<String>> {
     let mut commands = Vec::new();
     if shell::run("env", &["LC_ALL=C", "ufw", "status"]).is_ok_and(|status| status.contains("Status: active")) {
         for range in ranges {
             commands
                 .extend(["allow from", "route allow from", "route allow to"].map(|rule| format!("ufw {rule} {range}")));
         }
-        commands.extend(PORTS.map(|port| format!("ufw allow {port}")));
+        commands.extend(TCP_PORTS.map(|port| format!("ufw allow {port}/tcp")));
+        commands.push(format!("ufw allow proto udp from {nodes} to any port {VXLAN_PORT}"));
     } else if shell::succeeds("firewall-cmd", &["--state"]) {
         commands
             .extend(ranges.iter().map(|range| format!("firewall-cmd --permanent --zone=trusted --add-source={range}")));
-        commands.extend(PORTS.map(|port| format!("firewall-cmd --permanent --add-port={port}")));
+        commands.extend(TCP_PORTS.map(|port| format!("firewall-cmd --permanent --add-port={port}/tcp")));
+
+        let family = if nodes.addr().is_ipv4() { "ipv4" } else { "ipv6" };
+        let rule = format!("rule family={family} source address={nodes} port port={VXLAN_PORT} protocol=udp accept");
+        commands.push(format!("firewall-cmd --permanent --add-rich-rule='{rule}'"));
         commands.push("firewall-cmd --reload".to_owned());
     } else {
         return None;
@@ -135,41 +160,52 @@ fn managed_commands(ranges: &[IpNet]) -> Option<Vec<String>> {
 }
 
 /// The commands for each chain that filters pods' packets: an accept in one does not override a drop in another.
-fn plain_commands(ranges: &[IpNet]) -> Vec<String> {
+fn plain_commands(ranges: &[IpNet], nodes: IpNet) -> Vec<String> {
     let listed = shell::run("nft", &["--json", "list", "chains"]).unwrap_or_default();
-    let listed: Value = serde_json::from_str(&listed).unwrap_or_default();
+    let chains: Value = serde_json::from_str(&listed).unwrap_or_default();
+    let dropping =
+        |ip| iptables(ip).into_iter().filter(|(_, rules)| rules.contains("DROP") || rules.contains("REJECT"));
 
     let mut commands = Vec::new();
     for range in ranges {
-        let ip = if range.addr().is_ipv4() { "ip" } else { "ip6" };
-        for (program, rules) in iptables(ip) {
-            if rules.contains("DROP") || rules.contains("REJECT") {
-                commands.extend(
-                    ["INPUT -s", "FORWARD -s", "FORWARD -d"]
-                        .map(|rule| format!("{program} -I {rule} {range} -j ACCEPT")),
-                );
-            }
+        let ip = family(*range);
+        for (program, _) in dropping(ip) {
+            let rules = ["INPUT -s", "FORWARD -s", "FORWARD -d"];
+            commands.extend(rules.map(|rule| format!("{program} -I {rule} {range} -j ACCEPT")));
         }
+        for (hook, side) in [("input", "saddr"), ("forward", "saddr"), ("forward", "daddr")] {
+            let inserts = nft_inserts(&chains, ip, hook).into_iter();
+            commands.extend(inserts.map(|insert| format!("{insert} {ip} {side} {range} accept")));
+        }
+    }
 
-        for entry in listed["nftables"].as_array().into_iter().flatten() {
-            let [family, table, name, hook] =
-                ["family", "table", "name", "hook"].map(|key| entry["chain"][key].as_str().unwrap_or_default());
-            let is_of_iptables =
-                family == ip && name == hook.to_uppercase() && shell::find_program("iptables").is_some();
-            let sides: &[&str] = match hook {
-                _ if is_of_iptables || table.starts_with("xebec-") || !["inet", ip].contains(&family) => &[],
-                "input" => &["saddr"],
-                "forward" => &["saddr", "daddr"],
-                _ => &[],
-            };
-            commands.extend(
-                sides.iter().map(|side| format!("nft insert rule {family} {table} {name} {ip} {side} {range} accept")),
-            );
-        }
+    let ip = family(nodes);
+    for (program, _) in dropping(ip) {
+        commands.extend(TCP_PORTS.map(|port| format!("{program} -I INPUT -p tcp --dport {port} -j ACCEPT")));
+        commands.push(format!("{program} -I INPUT -s {nodes} -p udp --dport {VXLAN_PORT} -j ACCEPT"));
+    }
+    for insert in nft_inserts(&chains, ip, "input") {
+        commands.extend(TCP_PORTS.map(|port| format!("{insert} tcp dport {port} accept")));
+        commands.push(format!("{insert} {ip} saddr {nodes} udp dport {VXLAN_PORT} accept"));
     }
 
     commands.push("# and add these rules to the firewall's configuration, so that they outlive a reboot".to_owned());
     commands
+}
+
+/// For each of the administrator's nftables chains at this hook, the beginning of a command that puts a rule first in it.
+fn nft_inserts(chains: &Value, ip: &str, wanted_hook: &str) -> Vec<String> {
+    let mut inserts = Vec::new();
+    for entry in chains["nftables"].as_array().into_iter().flatten() {
+        let [family, table, name, hook] =
+            ["family", "table", "name", "hook"].map(|key| entry["chain"][key].as_str().unwrap_or_default());
+
+        let is_of_iptables = family == ip && name == hook.to_uppercase() && shell::find_program("iptables").is_some();
+        if hook == wanted_hook && ["inet", ip].contains(&family) && !is_of_iptables && !table.starts_with("xebec-") {
+            inserts.push(format!("nft insert rule {family} {table} {name}"));
+        }
+    }
+    inserts
 }
 
 #[cfg(test)]
@@ -200,7 +236,10 @@ mod tests {
             sh("iptables -P INPUT DROP; nft 'add table inet f; add chain inet f c { type filter hook forward priority 0; policy drop; }'").unwrap();
             assert_eq!(probe(), Reachability { pod_to_pod: false, pod_to_dns: false });
 
-            sh(&plain_commands(&[range.into()]).join("\n")).unwrap();
+            sh(&plain_commands(&[range.into()], own_subnet(Ipv4Addr::LOCALHOST.into())).join("\n")).unwrap();
+            let rules = sh("iptables -S INPUT").unwrap();
+            let of_vxlan: Vec<_> = rules.lines().filter(|rule| rule.contains("8472")).collect();
+            assert_eq!(of_vxlan, ["-A INPUT -s 127.0.0.0/8 -p udp -m udp --dport 8472 -j ACCEPT"]);
             assert_eq!(probe(), open);
         };
         std::thread::spawn(in_own_namespace).join().unwrap();

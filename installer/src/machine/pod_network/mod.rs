@@ -21,6 +21,13 @@ pub(crate) async fn check(machine: &Machine) -> Vec<Result<()>> {
         return Vec::new();
     }
 
+    if machine.config.node_arg("pod-network") != Some("cloud") && probe::lacks_vxlan() {
+        errln!(
+            "warning: this kernel has no module vxlan, which a new cluster's pods need to reach other nodes; install it, or, with all \
+             nodes on one subnet of your own, run `xebec config pod-network auto` on a master"
+        );
+    }
+
     let dirs = CniDirs::of(&machine.config).await;
     vec![dirs.missing_links().map(drop), dirs.check_configuration(), mtu::check(machine), firewall::check(machine)]
 }

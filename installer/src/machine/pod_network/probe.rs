@@ -44,6 +44,16 @@ pub(super) fn run(pod_cidr: Ipv4Net, dns: Ipv4Addr) -> Result<Reachability> {
     })
 }
 
+/// False where that cannot be tried.
+pub(super) fn lacks_vxlan() -> bool {
+    let in_own_namespace = || {
+        unshare(CloneFlags::CLONE_NEWNET).is_ok()
+            && ip(&["link set lo up".to_owned()]).is_ok()
+            && ip(&["link add probe type vxlan id 1 dstport 8472".to_owned()]).is_err()
+    };
+    thread::spawn(in_own_namespace).join().unwrap_or(false)
+}
+
 fn arrives(from: &UdpSocket, to: &UdpSocket) -> Result<bool> {
     let destination = to.local_addr()?;
     to.set_read_timeout(Some(ATTEMPT_TIMEOUT))?;
