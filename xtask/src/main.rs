@@ -31,6 +31,7 @@ mod tests;
 mod tidy;
 mod vm;
 mod wait;
+mod years;
 
 use anyhow::Result;
 use clap::{Args, Parser, Subcommand};
@@ -131,6 +132,8 @@ enum Command {
     Matrix(Forwarded),
     /// Require that three installed masters start and serve on slow disks, long links and throttled CPUs
     Slow(slow::Flags),
+    /// Let an installed cluster live through eleven years, and another be off for 400 days
+    Years(years::Flags),
     /// Check the store under faults with the traffic and the validators of etcd's robustness tests
     Robustness(robustness::Flags),
     /// Inject each known bug into the store or the API server, and verify that chaos runs and simulations detect it
@@ -239,6 +242,7 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::Chaos(Forwarded { words }) => chaos::run(&words),
         Command::Matrix(Forwarded { words }) => matrix::run(&words),
         Command::Slow(flags) => slow::run(&flags),
+        Command::Years(flags) => years::run(&flags),
         Command::Robustness(flags) => robustness::run(&flags),
         Command::Failpoints { quick, only } => {
             let extent = if quick { failpoints::Extent::Quick } else { failpoints::Extent::All };

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Each step's name and its arguments to xtask; the short ones first. `PREVIOUS`, `THIS` and `OUT` stand for paths.
-const STEPS: [(&str, &str); 36] = [
+const STEPS: [(&str, &str); 37] = [
     ("tutorial", "tutorial"),
     ("ingress", "ingress"),
     ("upgrade", "upgrade --previous PREVIOUS"),
@@ -50,6 +50,7 @@ const STEPS: [(&str, &str); 36] = [
     ("healthy", "chaos --installed --healthy --time 30m --out OUT"),
     ("diagnosis", "chaos --installed --diagnosis --out OUT"),
     ("settings", "chaos --installed --settings --out OUT"),
+    ("years", "years --out OUT"),
     ("conformance", "conformance --procs 12 --out OUT"),
     ("pod-security", "conformance --set pod-security --out OUT"),
     ("dra", "conformance --set dra --out OUT"),

@@ -249,12 +249,26 @@ impl Host {
         Ok(node)
     }
 
+    /// A further host with only this master's program. There can be one at a time.
+    pub fn spare_machine(&self) -> Result<Self> {
+        let name = format!("spare{:04x}", rand::random::<u16>());
+        let spare = Self::create(name, CLONE, &self.folder, &self.scratch, Names::Journal)?;
+        spare.install_package(&self.program())?;
+        spare.prepare()?;
+        Ok(spare)
+    }
+
+    /// Removes a spare machine with its log, at once: the next one has its address.
+    pub fn discard(self) -> Result<()> {
+        self.kill()?;
+        ip(&format!("link delete {}", self.name))?;
+        ip(&format!("neighbor flush to {}", self.address))?;
+        Ok(fs::remove_file(self.log())?)
+    }
+
     /// A further host with a copy of this stopped master's files.
     pub fn clone_machine(&self) -> Result<Self> {
-        let name = format!("clone{:04x}", rand::random::<u16>());
-        let clone = Self::create(name, CLONE, &self.folder, &self.scratch, Names::Journal)?;
-        clone.install_package(&self.program())?;
-        clone.prepare()?;
+        let clone = self.spare_machine()?;
 
         let copy = |from: PathBuf, to: PathBuf| {
             shell::run("cp", &["-rT", "--sparse=always", &from.to_string_lossy(), &to.to_string_lossy()])

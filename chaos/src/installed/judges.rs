@@ -1,4 +1,4 @@
-//! The flags that choose a judge of the product's own view of its health, and the start of that judge.
+//! The flags that choose a judge of a cluster in use, and the start of that judge.
 
 use std::{path::Path, time::Duration};
 
@@ -12,6 +12,7 @@ use super::{
     diagnosis::{self, Fault},
     settings,
     testbed::Testbed,
+    years,
 };
 use crate::{names, run::Flags};
 
@@ -40,6 +41,15 @@ pub struct JudgeFlags {
     #[arg(long, value_name = "NAMES", num_args = 0..=1, value_delimiter = ',')]
     #[arg(group = "judges", conflicts_with_all = ["faults", "time"])]
     settings: Option<Vec<String>>,
+    /// With --installed: add nodes with containers, and step all clocks through so many years, stopping before and after each renewal
+    /// and end of a certificate. At each stop the cluster must work.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=100))]
+    #[arg(group = "judges", conflicts_with_all = ["faults", "seed", "time", "harm_time"])]
+    years: Option<u16>,
+    /// With --installed: add nodes with containers, and switch all machines off for so many days. Afterwards the cluster must work.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=3000))]
+    #[arg(group = "judges", conflicts_with_all = ["faults", "seed", "time", "harm_time"])]
+    days_off: Option<u16>,
     /// With --diagnosis or --settings: how long a client must fail for that to count as harm, from 3s to 1h [default: 1m].
     #[arg(long, value_name = "DURATION", value_parser = harm_time, requires = "judges")]
     harm_time: Option<Duration>,
@@ -49,6 +59,8 @@ pub(super) enum Judge {
     Diagnosis(Vec<Fault>),
     Healthy,
     Settings(Vec<Setting>),
+    Years(u16),
+    DaysOff(u16),
 }
 
 fn harm_time(text: &str) -> Result<Duration> {
@@ -70,6 +82,10 @@ impl Judge {
     pub(super) fn of(flags: &Flags, seed: u64) -> Result<Option<Self>> {
         if let Some(names) = &flags.judges.settings {
             return Ok(Some(Self::Settings(settings::chosen(names, seed)?)));
+        }
+        if let Some(calendar) = flags.judges.years.map(Self::Years).or(flags.judges.days_off.map(Self::DaysOff)) {
+            ensure!(xebec_chaos_clock::is_possible(), "hosts cannot have clocks of their own on this kind of machine");
+            return Ok(Some(calendar));
         }
         if !flags.judges.diagnosis {
             return Ok(flags.judges.healthy.then_some(Self::Healthy));
@@ -95,6 +111,12 @@ impl Judge {
             Self::Settings(chosen) => {
                 println!("{} settings with --seed {seed} and --harm-time {}s", chosen.len(), harm_time.as_secs());
                 Testbed::run(cluster, program, folder, |testbed| settings::run(testbed, &chosen, harm_time, seed))
+            }
+            Self::Years(count) => {
+                Testbed::run(cluster, program, folder, |testbed| years::live_through(testbed, count, folder))
+            }
+            Self::DaysOff(days) => {
+                Testbed::run(cluster, program, folder, |testbed| years::switch_off_for(testbed, days, folder))
             }
             Self::Healthy => Testbed::run(cluster, program, folder, |testbed| diagnosis::healthy(testbed, flags.time)),
         }

@@ -4,7 +4,8 @@
 //! [follows the advice](operator) of `xebec status` until that is content. A [client] writes Secrets throughout.
 //!
 //! With `--slow`, the same hosts are tested on [slow] hardware instead, and with `--matrix` under each [gray failure](matrix).
-//! The [judges] add nodes and clients, and test what `status` says of a fault, and what `config apply` does with a harmful setting.
+//! The [judges] add nodes and clients, and test what `status` says of a fault, and what `config apply` does with a harmful setting,
+//! or let the cluster live through [years].
 
 mod client;
 mod cluster;
@@ -23,6 +24,7 @@ mod settings;
 mod shared_state;
 mod slow;
 mod testbed;
+mod years;
 
 pub(crate) use judges::JudgeFlags;
 pub(crate) use runner::run;

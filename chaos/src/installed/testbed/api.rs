@@ -30,6 +30,11 @@ impl Api {
         Self { server, ..self.clone() }
     }
 
+    /// Its threads are in the run's network namespace.
+    pub fn runtime(&self) -> &Handle {
+        &self.runtime
+    }
+
     pub fn url(&self) -> String {
         format!("https://{}:6443", self.server)
     }

@@ -137,7 +137,7 @@ fn send_requests(testbed: &Testbed<'_>, server: Ipv4Addr) -> Result<()> {
     })?;
     api.get(&format!("{CORE}/secrets/password")).context("a Secret")?;
 
-    let review = json!({"spec": {"token": testbed.token}});
+    let review = json!({"spec": {"token": testbed.token()}});
     let reviewed = api.create("/apis/authentication.k8s.io/v1/tokenreviews", &review).context("a TokenReview")?;
     ensure!(reviewed["status"]["authenticated"] == true, "a token in use is rejected");
     Ok(())

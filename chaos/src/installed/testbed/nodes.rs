@@ -7,10 +7,12 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use nix::sys::signal::Signal;
+use serde_json::{Value, json};
 use xebec_cluster::{ClusterSpec, Host, Placement, Worker, images};
 use xebec_machine::{files, preflight, process::Slot};
 use xebec_pki::ClusterAuthorities;
 
+use super::Api;
 use crate::{
     installed::host::{self, BRIDGE, ip},
     plane::{Choice, ClusterPlan},
@@ -87,6 +89,23 @@ impl Nodes {
         Ok(files::write_atomically(&self.kubeconfig(), kubeconfig, 0o600)?)
     }
 
+    /// As [`Self::copy_credentials`], but servers are not verified: this process and kubectl go by the machine's clock. Nodes verify them.
+    pub fn copy_credentials_for_any_date(&self, master: &host::Host) -> Result<()> {
+        let mut kubeconfig: Value = serde_json::from_slice(&fs::read(master.config_dir().join("admin.kubeconfig"))?)?;
+        let cluster = &mut kubeconfig["clusters"][0]["cluster"];
+        *cluster = json!({"server": cluster["server"], "insecure-skip-tls-verify": true});
+        Ok(files::write_atomically(&self.kubeconfig(), kubeconfig.to_string(), 0o600)?)
+    }
+
+    /// A bootstrap token without an expiry.
+    pub fn create_lasting_token(&self, api: &Api) -> Result<String> {
+        let token = xebec_cluster::create_token(&self.cluster)?;
+        let (id, _) = token.split_once('.').context("the token has no ID")?;
+        let path = format!("/api/v1/namespaces/kube-system/secrets/bootstrap-token-{id}");
+        api.patch(&path, &json!({"data": {"expiration": null}}))?;
+        Ok(token)
+    }
+
     pub fn kubectl(&self, words: &[&str]) -> Result<String> {
         let cache = format!("--cache-dir={}", self.cluster.spec.dir.join("kubectl").display());
         self.cluster.kubectl().run(&[&[cache.as_str(), "--request-timeout=30s"], words].concat())
@@ -106,11 +125,15 @@ impl Nodes {
 
     /// Starts the agent with a new token, and without the certificates that it has had.
     pub fn join(&self, node: &Host) -> Result<()> {
+        self.join_with(node, xebec_cluster::create_token(&self.cluster)?)
+    }
+
+    pub fn join_with(&self, node: &Host, token: String) -> Result<()> {
         self.agent(node).kill()?;
         if Self::certificates(node).exists() {
             fs::remove_dir_all(Self::certificates(node))?;
         }
-        self.start_with(node, xebec_cluster::create_token(&self.cluster)?)
+        self.start_with(node, token)
     }
 
     /// Starts the runtime and the agent, unless they run.

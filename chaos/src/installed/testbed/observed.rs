@@ -35,8 +35,8 @@ pub(in crate::installed) struct Testbed<'run> {
     pub nodes: Nodes,
     pub api: Api,
     pub(super) pods: Pods,
-    /// Of a ServiceAccount, issued at the start.
-    pub(super) token: String,
+    /// Of a ServiceAccount, issued at the start or when it was renewed.
+    token: Mutex<String>,
     attempts: Mutex<BTreeMap<Client, Attempts>>,
     /// A node that the operator has given up. Its own clients do not count.
     retired_node: Mutex<Option<String>>,
@@ -70,7 +70,7 @@ impl<'run> Testbed<'run> {
             pods: Pods::new(nodes.run_name()),
             nodes,
             api,
-            token,
+            token: Mutex::new(token),
             attempts: Mutex::new(clients.iter().map(|client| (client.clone(), Attempts::default())).collect()),
             retired_node: Mutex::default(),
             started,
@@ -107,6 +107,17 @@ impl<'run> Testbed<'run> {
                 thread::sleep(client.pause());
             }
         }
+    }
+
+    pub(super) fn token(&self) -> String {
+        lock(&self.token).clone()
+    }
+
+    /// For when the hosts' clocks have passed its end.
+    pub fn renew_token(&self) -> Result<()> {
+        let token = request_token(&self.api)?;
+        *lock(&self.token) = token;
+        Ok(())
     }
 
     pub fn now(&self) -> Duration {
