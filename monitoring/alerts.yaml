@@ -3,7 +3,10 @@ groups:
   - name: xebec
     rules:
       - alert: XebecMasterDown
-        expr: up{job=~"xebec-store|kube-etcd"} == 0
+        # A target that is found by its Endpoints leaves them when its master dies.
+        expr: >-
+          up{job=~"xebec-store|kube-etcd"} == 0
+          or (max_over_time(up{job=~"xebec-store|kube-etcd"}[30m]) unless up{job=~"xebec-store|kube-etcd"})
         for: 3m
         labels: {severity: warning}
         annotations:

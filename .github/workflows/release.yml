@@ -32,7 +32,7 @@ jobs:
             exit 1
           fi
       # In a container, git rejects a checkout that belongs to another user.
-      - run: XEBEC_COMMIT="${GITHUB_SHA:0:7}" cargo xtask dist
+      - run: XEBEC_COMMIT="${GITHUB_SHA:0:7}" cargo xtask dist --portable
       - uses: actions/upload-artifact@v6
         with:
           name: packages

@@ -53,6 +53,11 @@ pub enum Need {
 /// The etcd release that the store is compatible with. Debian's 3.4 lacks some RPCs and permission checks.
 pub const ETCD_VERSION: &str = "3.7.4";
 
+/// It is emptied at each boot.
+const PRESET_DIR: &str = "/run/systemd/system-preset";
+const APT_UPDATES_MAX: u32 = 12;
+const APT_LOCK_SECONDS: u32 = 600;
+
 /// Installs what is missing on a Debian or Ubuntu machine.
 pub fn install_missing(need: Need) -> Result<()> {
     let mut missing = if need == Need::Build { Vec::new() } else { preflight::missing_packages() };
@@ -101,10 +106,20 @@ pub fn install(packages: &[&str]) -> Result<()> {
     }
 
     eprintln!("installing {list}");
+    // Debian enables and starts a package's service unless a preset says otherwise. Only their programs are needed.
+    fs::create_dir_all(PRESET_DIR)?;
+    let preset = Path::new(PRESET_DIR).join(format!("00-xebec-xtask-{}.preset", std::process::id()));
+    fs::write(&preset, "disable *\n")?;
+
+    // At a first boot, unattended-upgrades holds the locks. `update` cannot wait for its own.
     let script = format!(
-        "export DEBIAN_FRONTEND=noninteractive; apt-get update -q && apt-get install -qy --no-install-recommends {list}"
+        "export DEBIAN_FRONTEND=noninteractive
+         for attempt in $(seq {APT_UPDATES_MAX}); do apt-get update -q && break; sleep 5; done
+         apt-get install -qy --no-install-recommends -o DPkg::Lock::Timeout={APT_LOCK_SECONDS} {list}"
     );
-    shell::run("sh", &["-c", &script]).map(drop)
+    let installed = shell::run("sh", &["-c", &script]);
+    fs::remove_file(preset)?;
+    installed.map(drop)
 }
 
 /// etcd's programs that tests compare with, and their packages.

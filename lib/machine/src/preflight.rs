@@ -43,10 +43,21 @@ pub fn missing_packages() -> Vec<&'static str> {
     if !Path::new(CNI_BIN_DIR).join("ptp").exists() {
         missing.push("containernetworking-plugins");
     }
+    // Debian's package `busybox` has the same path, and the images have no libc.
+    if is_linked_dynamically(BUSYBOX) {
+        missing.push("busybox-static");
+    }
 
     missing.sort_unstable();
     missing.dedup();
     missing
+}
+
+/// A dynamically linked program names its loader right after its ELF headers.
+fn is_linked_dynamically(program: &str) -> bool {
+    const HEADERS_BYTES: usize = 4096;
+    let content = std::fs::read(program).unwrap_or_default();
+    content[..content.len().min(HEADERS_BYTES)].windows(4).any(|part| part == b"/ld-")
 }
 
 /// Whether this process may make namespaces and mounts.
@@ -145,5 +156,10 @@ mod tests {
         let refusal = check_port_free(to_come(on_all.local_addr().unwrap().port())).unwrap_err();
         assert!(refusal.to_string().contains("is in use"));
         check_port_free(to_come(on_one.local_addr().unwrap().port())).unwrap();
+    }
+
+    #[test]
+    fn a_shell_needs_its_loader_and_a_missing_program_does_not() {
+        assert!(is_linked_dynamically("/bin/sh") && !is_linked_dynamically("/absent"));
     }
 }

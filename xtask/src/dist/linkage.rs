@@ -7,6 +7,8 @@ use xebec_machine::shell;
 
 /// RHEL 9's, the oldest of the supported systems.
 const GLIBC_MAX: Version = (2, 34);
+/// From 2.38 on, the headers turn `strtol` into a symbol of that version.
+const BUILDER_GLIBC_MAX: Version = (2, 37);
 /// Prefixes of the libraries that every supported system has.
 const BASE_LIBRARIES: [&str; 7] =
     ["libc.so", "libm.so", "libdl.so", "libpthread.so", "librt.so", "libgcc_s.so", "ld-linux"];
@@ -38,12 +40,18 @@ impl Linkage {
         Some(Self { libraries, glibc, newest_symbols })
     }
 
-    pub fn check_portable(&self) -> Result<()> {
+    /// The packages depend on no other libraries.
+    pub fn check_libraries(&self) -> Result<()> {
         for library in &self.libraries {
             let is_base = BASE_LIBRARIES.iter().any(|base| library.starts_with(base));
             ensure!(is_base, "the binary needs {library}, which must be linked statically");
         }
+        Ok(())
+    }
 
+    /// Whether it runs on every supported system.
+    pub fn check_portable(&self) -> Result<()> {
+        self.check_libraries()?;
         ensure!(
             self.glibc <= GLIBC_MAX,
             "the binary needs glibc {} for {}, but packages must run on {}: build them on Debian 12 or Ubuntu 22.04",
@@ -61,6 +69,19 @@ impl Linkage {
     pub fn debian_dependencies(&self) -> String {
         format!("libc6 (>= {}), libgcc-s1", show(self.glibc))
     }
+}
+
+/// Fails if this machine's glibc is known to make a binary that [`Linkage::check_portable`] rejects.
+pub fn check_builder() -> Result<()> {
+    let name = shell::run("getconf", &["GNU_LIBC_VERSION"])?;
+    let version = glibc_version(&name.replace("glibc ", "GLIBC_")).context("this machine has no glibc")?;
+    ensure!(
+        version <= BUILDER_GLIBC_MAX,
+        "this machine has glibc {}, but portable packages must run on {}: build them on Debian 12 or Ubuntu 22.04",
+        show(version),
+        show(GLIBC_MAX)
+    );
+    Ok(())
 }
 
 fn glibc_version(line: &str) -> Option<Version> {

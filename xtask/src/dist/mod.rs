@@ -29,6 +29,9 @@ const RELOAD_UNITS: &str = "#!/bin/sh\nset -e\nif [ -d /run/systemd/system ]; th
 const STOP_UNITS: &str = "#!/bin/sh\nset -e\nif [ \"$1\" = remove ] && [ -d /run/systemd/system ]; then\n  \
                           systemctl stop xebec-node.service xebec-master.service\nfi\n";
 const SCRIPTS: [(&str, &str); 3] = [("postinst", RELOAD_UNITS), ("prerm", STOP_UNITS), ("postrm", RELOAD_UNITS)];
+/// Where needrestart reads its override, and where each package has it below the prefix.
+const NEEDRESTART: &str = "/etc/needrestart/conf.d/xebec.conf";
+const NEEDRESTART_COPY: &str = "share/xebec/needrestart.conf";
 /// The contents of `share/doc/xebec`: the manual, its examples, and the top-level pages, which link to each other.
 const DOCS: &[&str] =
     &["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "docs", "examples"];
@@ -44,26 +47,39 @@ pub struct Flags {
     /// Architecture of the packages [default: this machine's]
     #[arg(long, value_enum)]
     arch: Option<Architecture>,
+    /// Fail unless the packages run on every supported system, as a release's must [default: they need this machine's glibc]
+    #[arg(long)]
+    portable: bool,
 }
 
 pub fn run(flags: &Flags) -> Result<()> {
-    build_packages(flags.arch.map_or_else(Architecture::native, Ok)?).map(drop)
+    build_packages(flags.arch.map_or_else(Architecture::native, Ok)?, flags.portable).map(drop)
 }
 
 /// Builds this machine's packages, and returns the binary that the Debian package installs.
 pub fn packaged_binary() -> Result<PathBuf> {
-    let Packages { deb, .. } = build_packages(Architecture::native()?)?;
+    let Packages { deb, .. } = build_packages(Architecture::native()?, true)?;
     let root = build::target_dir().join("unpacked");
     shell::run("dpkg-deb", &["--extract", &deb.to_string_lossy(), &root.to_string_lossy()])?;
     Ok(root.join("usr/bin/xebec"))
 }
 
-fn build_packages(architecture: Architecture) -> Result<Packages> {
+fn build_packages(architecture: Architecture, is_portable: bool) -> Result<Packages> {
+    // All before the build, which takes half an hour.
+    if is_portable {
+        linkage::check_builder()?;
+    }
     build::install_missing(Need::Build)?;
+    build::install_programs(&[("objdump", "binutils"), ("dpkg-deb", "dpkg"), ("gzip", "gzip")])?;
     build::install_optional(&[("rpmbuild", "rpm")]);
     let binary = architecture.build()?;
     let linkage = Linkage::of(&binary)?;
-    linkage.check_portable()?;
+    if is_portable {
+        linkage.check_portable()?;
+    } else {
+        linkage.check_libraries()?;
+        eprintln!("the packages need {}", linkage.debian_dependencies());
+    }
 
     let dir = build::target_dir().join("packages");
     let Packages { deb, tarball } = package_for(architecture, &binary, &dir)?;
@@ -124,7 +140,12 @@ fn package_for(architecture: Architecture, binary: &Path, dir: &Path) -> Result<
         ],
     )?;
 
+    shell::run(
+        "install",
+        &["-D", "-m644", &usr.join(NEEDRESTART_COPY).to_string_lossy(), &format!("{}{NEEDRESTART}", root.display())],
+    )?;
     fs::create_dir(root.join("DEBIAN"))?;
+    fs::write(root.join("DEBIAN/conffiles"), format!("{NEEDRESTART}\n"))?;
     fs::write(root.join("DEBIAN/control"), control(architecture, &Linkage::of(binary)?))?;
     for (name, text) in SCRIPTS {
         let script = root.join("DEBIAN").join(name);
@@ -148,7 +169,10 @@ fn stage(architecture: Architecture, binary: &Path, prefix: &Path) -> Result<()>
     architecture.run(binary, &["package-files", &target])?;
     shell::run("gzip", &["-9nr", &format!("{target}/share/man")])?;
 
-    for (dir, sources) in [("share/doc/xebec", DOCS), ("share/xebec", &["monitoring", "installer/manifests"])] {
+    for (dir, sources) in [
+        ("share/doc/xebec", DOCS),
+        ("share/xebec", &["monitoring", "installer/manifests", "installer/needrestart.conf"]),
+    ] {
         fs::create_dir_all(prefix.join(dir))?;
         for source in sources {
             shell::run("cp", &["-r", &checkout.join(source).to_string_lossy(), &format!("{target}/{dir}")])?;

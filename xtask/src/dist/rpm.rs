@@ -8,7 +8,7 @@ use std::{
 use anyhow::Result;
 use xebec_machine::shell;
 
-use super::{Architecture, Linkage, VERSION};
+use super::{Architecture, Linkage, NEEDRESTART, NEEDRESTART_COPY, VERSION};
 
 /// Makes an RPM in `dir` of a tarball's files.
 pub fn package(tarball: &Path, dir: &Path, architecture: Architecture, linkage: &Linkage) -> Result<PathBuf> {
@@ -52,6 +52,7 @@ mkdir -p "%{{buildroot}}/usr"
 cd "%{{buildroot}}/usr"
 tar -xzf {tarball:?}
 mv share/zsh/vendor-completions share/zsh/site-functions
+install -D -m644 {NEEDRESTART_COPY} "%{{buildroot}}{NEEDRESTART}"
 
 %post
 if [ -d /run/systemd/system ]; then systemctl daemon-reload; fi
@@ -63,6 +64,7 @@ if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then systemctl stop xebec-node.se
 if [ -d /run/systemd/system ]; then systemctl daemon-reload; fi
 
 %files
+%config(noreplace) {NEEDRESTART}
 /usr/bin/xebec
 /usr/lib/systemd/system/*
 /usr/share/bash-completion/completions/*
