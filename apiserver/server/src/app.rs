@@ -70,6 +70,7 @@ pub struct App {
     pub aggregator: Arc<Aggregator>,
     /// The clients of deprecated API versions.
     pub deprecated_use: Arc<DeprecatedUse>,
+    pub(crate) denied_writes: Arc<crate::admission::DeniedWrites>,
     /// Owned here; `objects` calls it.
     pub converter: Arc<Converter>,
 }

@@ -2,6 +2,7 @@
 //! audit, tracing, impersonation, priority and fairness, authorization. Every outcome, a panic too, becomes a response and
 //! is counted.
 
+use crate::admission::DeniedWrites;
 use crate::app::App;
 use crate::audit::{Auditor, RequestAudit};
 use crate::bootstrapped::Bootstrapped;
@@ -195,8 +196,14 @@ impl Router {
 
         let backlog = (!request.method().is_safe()).then_some(&*app.objects.store.backlog);
         let _executing = (!exchange.is_long_running()).then(|| app.metrics.execute(!request.method().is_safe()));
+        let is_watched = backlog.is_some() && query.get("dryRun").is_none() && DeniedWrites::concerns(&user, info);
         let handler = pin!(self.route(exchange, user, request));
-        let mut reply = app.fairness.execute(&seat, backlog, handler).await?;
+        let result = app.fairness.execute(&seat, backlog, handler).await;
+        if is_watched {
+            app.denied_writes.record(info, result.as_ref().err(), jiff::Timestamp::now);
+        }
+
+        let mut reply = result?;
         app.fairness.finish(seat, &mut reply);
         if is_renewal {
             // So that nodes need not poll `/version`.

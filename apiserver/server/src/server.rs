@@ -240,6 +240,7 @@ fn build(flags: &Flags, port: u16, stop: &CancellationToken, background: &Cancel
         starvation: Arc::default(),
         aggregator: Arc::new(aggregator),
         deprecated_use: Arc::default(),
+        denied_writes: Arc::default(),
         converter,
     };
     Ok(Router { app, request_timeout: flags.request_timeout, auditor, tracer, pages, summaries: Summaries::default() })

@@ -38,6 +38,8 @@ const FIXED_OF_APISERVER: [(&str, &str, &str); 2] = [
 const REQUEST_BYTES_MIN: f64 = 1_048_576.0;
 const QUERIES_PER_SECOND_MIN: f64 = 1.0;
 const TIMEOUT_MIN: Duration = Duration::from_secs(5);
+/// Heartbeats come every 10 s.
+const GRACE_PERIOD_MIN: Duration = Duration::from_secs(15);
 /// A node that is off for longer than its certificate lasts must join again.
 const SIGNING_DURATION_MIN: Duration = Duration::from_secs(600);
 
@@ -70,6 +72,8 @@ pub fn check(before: Flags<'_>, after: Flags<'_>, cluster: Cluster) -> Result<()
     check_authorizers(before.apiserver, after.apiserver, cluster)?;
     check_election(before.scheduler, after.scheduler, cluster)?;
     check_election(before.controllers, after.controllers, cluster)?;
+    check_selection(before.controllers, after.controllers)?;
+    check_node_ranges(before.controllers, after.controllers, cluster)?;
     check_minimums(before, after)?;
     check_quota(before.store, after.store, cluster)
 }
@@ -121,6 +125,42 @@ fn check_election(before: &[String], after: &[String], cluster: Cluster) -> Resu
     Ok(())
 }
 
+/// The list replaces the default, which is easily taken for an addition to it.
+fn check_selection(before: &[String], after: &[String]) -> Result<(), Refusal> {
+    let has_defaults = |entries: &[String]| {
+        let mut lists =
+            entries.iter().map(|entry| args::split(entry)).filter(|(flag, _)| *flag == "controllers").peekable();
+        lists.peek().is_none() || lists.any(|(_, list)| list.split(',').any(|name| name.trim() == "*"))
+    };
+    if has_defaults(before) && !has_defaults(after) {
+        return Err(Refusal::new(
+            "without `*` in its list, `controllers` turns off all that it does not name",
+            "begin the list with `*,`",
+        ));
+    }
+    Ok(())
+}
+
+/// Only the next node that joins would show these.
+fn check_node_ranges(before: &[String], after: &[String], cluster: Cluster) -> Result<(), Refusal> {
+    if !cluster.has_nodes {
+        return Ok(());
+    }
+
+    if changed(before, after, "allocate-node-cidrs") == Some("false") {
+        let remedy = "turn it off only after another CNI plugin has taken over";
+        return Err(Refusal::new("without allocate-node-cidrs, a new node would have no pod network", remedy));
+    }
+    for flag in ["node-cidr-mask-size", "node-cidr-mask-size-ipv4", "node-cidr-mask-size-ipv6"] {
+        if args::value(before, flag) != args::value(after, flag) {
+            let effect =
+                format!("with another {flag}, a new node might get no range, or one that the others do not route");
+            return Err(Refusal::new(effect, "keep the size that the nodes have"));
+        }
+    }
+    Ok(())
+}
+
 fn check_minimums(before: Flags<'_>, after: Flags<'_>) -> Result<(), Refusal> {
     let numbers = [
         (before.store, after.store, "max-request-bytes", REQUEST_BYTES_MIN, "large objects could not be written"),
@@ -141,7 +181,7 @@ fn check_minimums(before: Flags<'_>, after: Flags<'_>) -> Result<(), Refusal> {
             before.controllers,
             after.controllers,
             "node-monitor-grace-period",
-            TIMEOUT_MIN,
+            GRACE_PERIOD_MIN,
             "healthy nodes would count as lost",
         ),
         (
@@ -277,13 +317,28 @@ mod tests {
     #[test]
     fn a_value_in_the_wrong_unit_is_refused_unless_it_is_already_there() {
         for low in
-            ["max-request-bytes=1536", "kube-api-qps=0.01", "request-timeout=60ms", "node-monitor-grace-period=1s"]
+            ["max-request-bytes=1536", "kube-api-qps=0.01", "request-timeout=60ms", "node-monitor-grace-period=6s"]
         {
             assert_refused(change("", low, CLUSTER), "set it to at least");
             change(low, low, CLUSTER).unwrap();
             change(low, "", CLUSTER).unwrap();
         }
         change("", "kube-api-qps=0 request-timeout=5s max-request-bytes=1048576", CLUSTER).unwrap();
+    }
+
+    #[test]
+    fn a_list_of_controllers_keeps_the_default_ones() {
+        assert_refused(change("", "controllers=tokencleaner", CLUSTER), "begin the list");
+        change("", "controllers=*,-ttl controllers=tokencleaner", CLUSTER).unwrap();
+        change("controllers=a", "controllers=a,b", CLUSTER).unwrap();
+    }
+
+    #[test]
+    fn nodes_keep_getting_ranges_of_one_size() {
+        for edit in ["allocate-node-cidrs=false", "node-cidr-mask-size-ipv4=16"] {
+            assert_refused(change("", edit, CLUSTER), "a new node");
+            change("", edit, Cluster { has_nodes: false, ..CLUSTER }).unwrap();
+        }
     }
 
     #[test]

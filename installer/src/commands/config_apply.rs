@@ -73,6 +73,7 @@ pub(super) async fn apply(machine: &Machine, flags: RolloutFlags, check_args: Ch
     plan.require(harmful_settings::check(flags_of(&running), flags_of(&edited), cluster), flags.plan.force)?;
     plan.require(rollout.check_pool(&running, &edited), flags.plan.force)?;
     plan.require(check_backups(&running, &edited).await, flags.plan.force)?;
+    plan.require(check_can_be_tried(&running, &edited).await, flags.plan.force)?;
 
     // An address or a certificate of this master's own can harm as much as a shared setting.
     if plan.steps.is_empty() && has_own_edit(&running, &edited, &wanted)? {
@@ -96,6 +97,22 @@ async fn check_backups(running: &Machine, edited: &Machine) -> Result<(), Refusa
     destinations::check_changed(running, edited).await.map_err(|error| {
         Refusal::new(format!("backups would fail ({})", one_line(&error)), "correct the setting, or its destination")
     })
+}
+
+/// Only the smoke test shows that the scheduler or the controllers have stopped working.
+async fn check_can_be_tried(running: &Machine, edited: &Machine) -> Result<(), Refusal> {
+    let [before, after] = [running, edited].map(|machine| &machine.config.args);
+    if before.scheduler == after.scheduler && before.controllers == after.controllers {
+        return Ok(());
+    }
+
+    match crate::health::smoke_test_denial(running).await {
+        None => Ok(()),
+        Some(denial) => Err(Refusal::new(
+            format!("the change could not be tried, since admission denies the smoke test in kube-system ({denial})"),
+            "exempt that namespace, or objects with the label xebec.io/smoke-test",
+        )),
+    }
 }
 
 fn flags_of(machine: &Machine) -> harmful_settings::Flags<'_> {

@@ -35,6 +35,15 @@ impl ApiServer {
         self.send(Request::post(path).header(CONTENT_TYPE, "application/json").body(serde_json::to_vec(body)?)?).await
     }
 
+    /// Why admission would deny the object's creation, if it would.
+    pub async fn denial_of(&self, collection: &str, object: &Value) -> Option<String> {
+        let request = Request::post(format!("{collection}?dryRun=All")).header(CONTENT_TYPE, "application/json");
+        match self.client.request::<Value>(request.body(object.to_string().into_bytes()).ok()?).await {
+            Err(kube::Error::Api(status)) if [400, 403, 422].contains(&status.code) => Some(status.message),
+            _ => None,
+        }
+    }
+
     /// Succeeds if there is no such object, too.
     pub async fn delete(&self, path: &str) -> Result<()> {
         self.send(Request::delete(path).body(Vec::new())?).await.map(drop)

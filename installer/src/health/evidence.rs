@@ -17,7 +17,7 @@ use xebec_installer_core::{
     advice::{self, Observation},
     args::{self, KUBELET_INSECURE_FLAG},
     health::{
-        Check, Finding, Health, Record,
+        Check, Finding, Health, Record, network,
         servers::{self, Server, Servers},
         space::{self, NamespaceUsage},
     },
@@ -101,9 +101,9 @@ struct ClusterReads {
     control_plane: Result<ControlPlane>,
     reconciling: Result<()>,
     unattended: Result<Vec<Finding>>,
-    nodes: Result<Vec<Finding>>,
+    nodes: Result<nodes::Nodes>,
     extensions: Result<Extensions>,
-    denied: Result<Vec<Finding>>,
+    denied: Result<workloads::Admission>,
     unstarted: Result<Vec<Finding>>,
 }
 
@@ -282,10 +282,14 @@ impl Evidence {
                 Some(vec![Finding::failure(Check::ControlLoops, message)])
             }
         };
-        let of_nodes = self.read("The nodes", NODE_CHECKS, reads.nodes);
+        let masters = self.survey.members().iter().map(|member| (member.address, member.label()));
+        let serving = masters.filter(|(_, name)| servers.contains_key(name)).collect();
+        let nodes = self.read("The nodes", NODE_CHECKS, reads.nodes);
+        let of_nodes = nodes.map(|nodes| [network::of_api_servers(&nodes.agents, &serving), nodes.findings].concat());
         let extensions = self.read("Webhooks and aggregated APIs", EXTENSION_CHECKS, reads.extensions);
         let of_extensions = extensions.map(|extensions| extensions.findings(servers));
-        let of_denials = self.read("Quotas", &[Check::Quotas], reads.denied);
+        let of_denials =
+            self.read("Quotas", &[Check::Quotas], reads.denied).map(|admission| admission.findings(servers));
         let of_starts = self.read("The pods that start", &[Check::PodStarts], reads.unstarted);
 
         self.findings
@@ -320,9 +324,9 @@ async fn read_cluster(machine: &Machine, members: &[&Member], deadline: Deadline
         deadline.limit(ControlPlane::read(machine, address)),
         deadline.limit(retry(FAILOVER_MAX, reconciles)),
         deadline.limit(workloads::unattended(machine, server)),
-        deadline.limit(nodes::findings(&server.client)),
+        deadline.limit(nodes::read(&server.client)),
         deadline.limit(Extensions::read(server)),
-        deadline.limit(workloads::denied(server)),
+        deadline.limit(workloads::Admission::read(server)),
         deadline.limit(workloads::unstarted(server)),
     );
     Ok(ClusterReads { control_plane, reconciling, unattended, nodes, extensions, denied, unstarted })

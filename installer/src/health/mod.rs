@@ -11,9 +11,10 @@ mod guard;
 mod masters;
 mod nodes;
 pub mod probe_token;
+mod signing;
 mod smoke_test;
 mod workloads;
 
 pub use evidence::{Evidence, examine};
 pub use guard::{Guard, require_no_worse, wait_for_heartbeats};
-pub use smoke_test::examine_with_smoke_test;
+pub use smoke_test::{examine_with_smoke_test, smoke_test_denial};

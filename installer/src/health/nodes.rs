@@ -21,7 +21,13 @@ use xebec_node_core::self_check;
 /// More than an agent reports. The annotation is whatever the node has written.
 const FAILURES_MAX: usize = 16;
 
-pub(super) async fn findings(client: &Client) -> Result<Vec<Finding>> {
+pub(super) struct Nodes {
+    pub findings: Vec<Finding>,
+    /// By node.
+    pub agents: BTreeMap<String, Agent>,
+}
+
+pub(super) async fn read(client: &Client) -> Result<Nodes> {
     let mut total = 0;
     let mut unready_nodes = Vec::new();
     let mut pressed_nodes = Vec::new();
@@ -46,7 +52,8 @@ pub(super) async fn findings(client: &Client) -> Result<Vec<Finding>> {
     try_join_all(silent.map(|node| add_stateful_pods(client, node))).await?;
 
     let of_network = network::findings(&agents, Timestamp::now());
-    Ok([node_health::findings(total, &unready_nodes), node_health::of_pressure(&pressed_nodes), of_network].concat())
+    let findings = [node_health::findings(total, &unready_nodes), node_health::of_pressure(&pressed_nodes), of_network];
+    Ok(Nodes { findings: findings.concat(), agents })
 }
 
 fn ready_condition(node: &Node) -> Option<&NodeCondition> {
@@ -68,6 +75,7 @@ fn agent(node: &Node) -> Option<Agent> {
             self_check::Part::PodRoutes => Part::PodRoutes,
             self_check::Part::Peer(name) => Part::Peer(name),
             self_check::Part::LargePackets(name) => Part::LargePackets(name),
+            self_check::Part::ApiServer(address) => Part::ApiServer(address),
         };
         Failure { part, since, error }
     };

@@ -3,14 +3,15 @@
 
 use std::{net::Ipv4Addr, time::Duration};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
+use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 use xebec_installer_core::{
     args,
     health::{Check, Finding, Health},
 };
 
-use super::{api_server::ApiServer, examine};
+use super::{api_server::ApiServer, examine, signing};
 use crate::{
     error_text::one_line,
     machine::Machine,
@@ -18,12 +19,18 @@ use crate::{
 };
 
 const DEPLOYMENTS_PATH: &str = "/apis/apps/v1/namespaces/kube-system/deployments";
+const REPLICA_SETS_PATH: &str = "/apis/apps/v1/namespaces/kube-system/replicasets";
+const NODES_PATH: &str = "/api/v1/nodes?limit=20";
 const PODS_PATH: &str = "/api/v1/namespaces/kube-system/pods";
 const ROOT_CA_PATH: &str = "/api/v1/namespaces/kube-system/configmaps/kube-root-ca.crt";
 const ENDPOINTS_PATH: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
 /// On the test's pod, with a random value. No node has it, so nothing runs.
 const LABEL: &str = "xebec.io/smoke-test";
 const STEP_MAX: Duration = Duration::from_secs(15);
+/// Longer than the time between two heartbeats.
+const STEADY_MIN: SignedDuration = SignedDuration::from_secs(15);
+/// Time in which a node that joins first becomes ready.
+const NEW_NODE_MAX: SignedDuration = SignedDuration::from_secs(60);
 /// Ready nodes whose kubelets are tried. One response is enough.
 const KUBELETS_MAX: usize = 3;
 
@@ -37,8 +44,11 @@ pub async fn examine_with_smoke_test(machine: &Machine) -> Health {
 async fn failures(machine: &Machine) -> Vec<Finding> {
     // The list names an API server that is down.
     let Ok(server) = &ApiServer::at(machine, Ipv4Addr::LOCALHOST.into()).await else { return Vec::new() };
-    let (deployed, called, listed, trusted) = tokio::join!(
-        deploy(machine, server),
+    let denial = smoke_test_denial(machine).await;
+    let (deployed, certified, steady, called, listed, trusted) = tokio::join!(
+        async { if denial.is_some() { Ok(()) } else { deploy(machine, server).await } },
+        Box::pin(signing::get_and_use_certificate(machine, server, STEP_MAX)),
+        within(STEP_MAX, async { check_steady(&server.get(NODES_PATH).await?, Timestamp::now()) }),
         within(STEP_MAX, call_kubelet(machine, server)),
         within(STEP_MAX, check_endpoint(machine, server)),
         within(STEP_MAX, check_root_ca(machine, server)),
@@ -46,6 +56,9 @@ async fn failures(machine: &Machine) -> Vec<Finding> {
 
     let steps = [
         (Check::ControlLoops, "A new Deployment's pod does not get through the scheduler", deployed),
+        (Check::Webhooks, "Admission denies the smoke test", denial.map_or(Ok(()), |denial| Err(anyhow!(denial)))),
+        (Check::NodeCertificates, "A node gets no certificate that works", certified),
+        (Check::Nodes, "The nodes keep becoming unready", steady),
         (Check::Kubelets, "This master calls no kubelet", called),
         (Check::Masters, "Pods do not reach this master through the Service kubernetes", listed),
         (Check::Tokens, "Pods cannot verify the API server", trusted),
@@ -54,6 +67,41 @@ async fn failures(machine: &Machine) -> Vec<Finding> {
         Some(Finding::warning(check, format!("{what} ({}).", one_line(&result.err()?))).of("smoke test"))
     };
     steps.into_iter().filter_map(finding).collect()
+}
+
+/// Why admission would deny one of the test's objects. The scheduler and the controllers are then not tried.
+pub async fn smoke_test_denial(machine: &Machine) -> Option<String> {
+    let denial = async {
+        let server = ApiServer::at(machine, Ipv4Addr::LOCALHOST.into()).await?;
+        let deployment = deployment("xebec-smoke-test", "dry-run");
+        let mut pod = deployment["spec"]["template"].clone();
+        pod["metadata"]["name"] = deployment["metadata"]["name"].clone();
+
+        let denials = tokio::join!(
+            server.denial_of(DEPLOYMENTS_PATH, &deployment),
+            server.denial_of(REPLICA_SETS_PATH, &deployment),
+            server.denial_of(PODS_PATH, &pod),
+        );
+        Ok(denials.0.or(denials.1).or(denials.2))
+    };
+    within(STEP_MAX, denial).await.ok()?
+}
+
+/// Nodes that flap are ready most of the time, so the list would miss them. One that has just returned fails this only briefly.
+fn check_steady(nodes: &Value, now: Timestamp) -> Result<()> {
+    let age = |time: &Value| Some(now.duration_since(time.as_str()?.parse().ok()?));
+    let has_just_changed = |node: &&Value| {
+        let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
+        let ready = conditions.find(|condition| condition["type"] == "Ready");
+        let changed = ready.and_then(|ready| age(&ready["lastTransitionTime"]));
+        changed.is_some_and(|age| age.abs() < STEADY_MIN)
+            && age(&node["metadata"]["creationTimestamp"]).is_some_and(|age| age > NEW_NODE_MAX)
+    };
+
+    let all = nodes["items"].as_array().map_or(&[][..], Vec::as_slice);
+    let changed = all.iter().filter(has_just_changed).count();
+    ensure!(changed * 2 <= all.len(), "{changed} of {} have just changed", all.len());
+    Ok(())
 }
 
 async fn deploy(machine: &Machine, server: &ApiServer) -> Result<()> {
@@ -80,7 +128,7 @@ fn deployment(name: &str, run: &str) -> Value {
     let labels = json!({LABEL: run});
     let container = json!({"name": "none", "image": "xebec.invalid/none"});
     json!({
-        "metadata": {"name": name},
+        "metadata": {"name": name, "labels": labels},
         "spec": {
             "selector": {"matchLabels": labels},
             "template": {"metadata": {"labels": labels}, "spec": {"nodeSelector": labels, "containers": [container]}},
@@ -98,7 +146,7 @@ fn check_scheduled(pods: &Value) -> Result<()> {
 }
 
 async fn call_kubelet(machine: &Machine, server: &ApiServer) -> Result<()> {
-    let nodes = server.get("/api/v1/nodes?limit=20").await?;
+    let nodes = server.get(NODES_PATH).await?;
     let is_ready = |node: &&Value| {
         let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
         conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
@@ -159,6 +207,19 @@ mod tests {
         assert_eq!(error(json!([])).unwrap(), "the controllers have created none");
         assert_eq!(error(json!([{"status": {}}])).unwrap(), "the scheduler has not tried it");
         assert_eq!(error(json!([{"status": {"conditions": [{"type": "PodScheduled", "status": "False"}]}}])), None);
+    }
+
+    #[test]
+    fn nodes_flap_if_most_of_the_older_ones_have_just_changed() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let node = |created, changed| {
+            let ready = json!({"type": "Ready", "lastTransitionTime": at(changed)});
+            json!({"metadata": {"creationTimestamp": at(created)}, "status": {"conditions": [ready]}})
+        };
+        let is_steady = |nodes: &[Value]| check_steady(&json!({"items": nodes}), at(1000)).is_ok();
+
+        assert!(!is_steady(&[node(0, 995), node(0, 990), node(0, 0)]));
+        assert!(is_steady(&[node(0, 995), node(0, 0)]) && is_steady(&[node(980, 995)]) && is_steady(&[]));
     }
 
     #[test]

@@ -3,11 +3,13 @@
 use anyhow::Result;
 use futures::future::try_join_all;
 use jiff::Timestamp;
+use serde_json::Value;
 use xebec_api::{typed::network_policy, url::escape};
 use xebec_installer_core::health::{
     Finding, LINES_MAX, namespaces, pod_starts,
     scheduling::{self, Surroundings, Waiting},
-    workloads,
+    servers::Servers,
+    workloads::{self, Deniers},
 };
 
 use super::{api_server::ApiServer, extensions};
@@ -96,23 +98,50 @@ async fn unresolved_policy(machine: &Machine, server: &ApiServer) -> Result<Opti
     Ok(workloads::of_network_policies(&policies, &resolved, Timestamp::now()))
 }
 
-/// The quotas, webhooks and policies that deny controllers their pods.
-pub(super) async fn denied(server: &ApiServer) -> Result<Vec<Finding>> {
-    let (quotas, policy_bindings, webhooks, secured_namespaces, limit_ranges) = &tokio::try_join!(
-        server.get_metadata(QUOTAS_PATH),
-        server.get(POLICY_BINDINGS_PATH),
-        extensions::webhooks(server),
-        server.get_metadata(SECURED_NAMESPACES_PATH),
-        server.get_metadata(LIMIT_RANGES_PATH),
-    )?;
-    let webhooks = webhooks.iter().map(|webhook| webhook.name.as_str()).collect();
-    let deniers = workloads::Deniers { quotas, policy_bindings, webhooks, secured_namespaces, limit_ranges };
-    // A list of Events makes the API server cache them all.
-    if deniers.is_empty() {
-        return Ok(Vec::new());
+/// The quotas, webhooks and policies, which may deny what the control loops write.
+pub(super) struct Admission {
+    quotas: Value,
+    policy_bindings: Value,
+    webhooks: Vec<String>,
+    secured_namespaces: Value,
+    limit_ranges: Value,
+    of_pods: Vec<Finding>,
+}
+
+impl Admission {
+    pub(super) async fn read(server: &ApiServer) -> Result<Self> {
+        let (quotas, policy_bindings, webhooks, secured_namespaces, limit_ranges) = tokio::try_join!(
+            server.get_metadata(QUOTAS_PATH),
+            server.get(POLICY_BINDINGS_PATH),
+            extensions::webhooks(server),
+            server.get_metadata(SECURED_NAMESPACES_PATH),
+            server.get_metadata(LIMIT_RANGES_PATH),
+        )?;
+        let webhooks = webhooks.into_iter().map(|webhook| webhook.name).collect();
+        let mut admission =
+            Self { quotas, policy_bindings, webhooks, secured_namespaces, limit_ranges, of_pods: Vec::new() };
+
+        // A list of Events makes the API server cache them all.
+        if !admission.deniers().is_empty() {
+            admission.of_pods = denied_pods(server, &admission.deniers()).await?;
+        }
+        Ok(admission)
     }
 
-    let denials = workloads::denials(&server.get(FAILED_CREATIONS_PATH).await?, &deniers, Timestamp::now());
+    fn deniers(&self) -> Deniers<'_> {
+        let Self { quotas, policy_bindings, secured_namespaces, limit_ranges, .. } = self;
+        let webhooks = self.webhooks.iter().map(String::as_str).collect();
+        Deniers { quotas, policy_bindings, webhooks, secured_namespaces, limit_ranges }
+    }
+
+    pub(super) fn findings(&self, servers: &Servers) -> Vec<Finding> {
+        let writes: Vec<_> = servers.values().flat_map(|server| &server.self_check.denied_writes).collect();
+        [self.of_pods.clone(), workloads::of_denied_writes(&writes, &self.deniers())].concat()
+    }
+}
+
+async fn denied_pods(server: &ApiServer, deniers: &Deniers<'_>) -> Result<Vec<Finding>> {
+    let denials = workloads::denials(&server.get(FAILED_CREATIONS_PATH).await?, deniers, Timestamp::now());
     let owners = try_join_all(denials.iter().take(OWNERS_MAX).map(|denial| server.get(&denial.owner_path))).await?;
 
     let lasting = denials.iter().zip(owners).filter(|(_, owner)| workloads::lacks_pods(owner));

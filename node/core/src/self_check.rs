@@ -6,6 +6,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
     time::Duration,
 };
 
@@ -39,6 +40,8 @@ pub enum Part {
     Peer(String),
     /// The same, only for packets of the pods' MTU.
     LargePackets(String),
+    /// A connection to the API server at this endpoint of the Service `kubernetes`.
+    ApiServer(IpAddr),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,5 +1,6 @@
 //! The node's network services: the pod network, NetworkPolicies, the service proxy, load balancers' addresses and DNS.
 
+mod api_endpoints;
 mod cni;
 mod firewall;
 mod host_ports;

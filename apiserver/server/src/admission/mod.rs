@@ -7,6 +7,7 @@ mod built_in;
 mod conditions;
 mod config_file;
 mod configuration;
+mod denied_writes;
 mod devices;
 mod equivalent;
 mod lookups;
@@ -16,6 +17,7 @@ mod webhook_metrics;
 mod webhooks;
 
 pub use config_file::read_pod_security;
+pub(crate) use denied_writes::DeniedWrites;
 pub use policy::served_kind;
 pub use step_metrics::encode_step_metrics;
 

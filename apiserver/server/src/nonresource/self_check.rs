@@ -70,6 +70,7 @@ impl SelfCheck {
             "kubelets": kubelets?,
             "space": app.pipeline.space.ledger().report(),
             "oldAuditLogs": old_audit_logs,
+            "deniedWrites": app.denied_writes.lasting(now),
             "incompleteRoles": incomplete_roles?,
             "failingConversions": failing_conversions(app, &resources, now),
             "failingWebhooks": app.pipeline.admission.failing_webhooks(now),

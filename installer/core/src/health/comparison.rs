@@ -1,11 +1,11 @@
 //! Judges a step of a change by the list before and after it.
 //!
 //! Only what has become worse counts, so what was already broken blocks no repair. Nor does what a repair brings to light: a check
-//! that could not be made before is not compared.
+//! that could not be made before is not compared, nor what only working control loops can show.
 
 use std::time::Duration;
 
-use super::{Finding, Health};
+use super::{Check, Finding, Health, Severity};
 
 /// Time in which the effects of a restart must have passed.
 pub const WORSE_MAX: Duration = Duration::from_secs(60);
@@ -40,8 +40,18 @@ impl Comparison<'_> {
         }
     }
 
+    /// Without the controllers no node is marked as lost, and no pod, deletion or webhook is tried.
+    fn was_hidden(&self, finding: &Finding) -> bool {
+        use Check::{Namespaces, Nodes, PodStarts, Webhooks};
+
+        let needs_loops =
+            finding.severity == Severity::Warning && matches!(finding.check, Nodes | PodStarts | Namespaces | Webhooks);
+        self.before.unchecked.contains(&finding.check)
+            || (needs_loops && self.before.all().any(|known| known.check == Check::ControlLoops))
+    }
+
     fn is_worse(&self, finding: &Finding) -> bool {
-        if !finding.check.judges_changes() || self.before.unchecked.contains(&finding.check) {
+        if !finding.check.judges_changes() || finding.is_denial || self.was_hidden(finding) {
             return false;
         }
 
@@ -97,6 +107,17 @@ mod tests {
 
         let blind = Health::new(Vec::new(), [Nodes].into());
         assert!(passes(&blind, [silent("n1")]));
+
+        let idle = health([Finding::warning(ControlLoops, "no pod is created").of("controllers")]);
+        assert!(passes(&idle, [silent("n1")]) && !passes(&idle, [Finding::failure(Nodes, "no node reports")]));
+    }
+
+    #[test]
+    fn a_tenants_quota_takes_no_change_back() {
+        assert!(passes(
+            &health([]),
+            [Finding { is_denial: true, ..Finding::warning(Quotas, "full").of("shop/small") }]
+        ));
     }
 
     #[test]

@@ -30,12 +30,18 @@ pub struct Finding {
     /// What is wrong, and what to do.
     pub message: String,
     pub consequences: Vec<Finding>,
-    /// What the subject needs: the nodes on which its pods run, or the aggregated APIs that a namespace waits for.
+    /// What the subject needs: the nodes on which its pods run, the aggregated APIs that a namespace waits for, or a write that may be denied.
     #[serde(skip)]
     pub(crate) needs: Vec<String>,
     /// Whether the subject rejects writes of Leases, without which no node or leader seems to work.
     #[serde(skip)]
     pub(crate) blocks_leases: bool,
+    /// Whether the subject is a policy or a quota that does what its author has written. No change of the masters causes that.
+    #[serde(skip)]
+    pub(crate) is_denial: bool,
+    /// What it denies, as `RESOURCE in NAMESPACE`.
+    #[serde(skip)]
+    pub(crate) denied: Vec<String>,
 }
 
 impl Finding {
@@ -49,6 +55,8 @@ impl Finding {
             consequences: Vec::new(),
             needs: Vec::new(),
             blocks_leases: false,
+            is_denial: false,
+            denied: Vec::new(),
         }
     }
 
@@ -98,11 +106,12 @@ impl Finding {
             (Masters | StoreWrites, VirtualIp) => is_failure && is_of_cluster,
             (Masters | StoreWrites, _) => is_failure && is_of_cluster && is_general_silence,
             (StoredObjects, WatchCaches) | (NodeCertificates, Nodes) => has_same_subjects,
-            (NodeAccess, Nodes | ServiceRules | NetworkPolicies) => true,
+            (NodeAccess, Nodes | ServiceRules | NetworkPolicies) => is_failure,
             (ControlLoopAccess, ControlLoops | NetworkPolicies) => true,
             (Nodes | Kubelets | PodNetwork, Webhooks | AggregatedApis) => is_needed,
             (AggregatedApis, Namespaces) => is_needed,
             (Nodes, PodStarts) => has_same_subjects,
+            (Webhooks | Quotas, ControlLoops) if self.is_denial => is_subset(&other.needs, &self.denied),
             (Webhooks, _) => self.blocks_leases && is_general_silence,
             _ => false,
         }
@@ -118,7 +127,8 @@ pub(crate) fn bounded(mut findings: Vec<Finding>, describe_rest: impl FnOnce(usi
     let rest = findings.split_off(findings.len().min(LINES_MAX));
     if let Some(first) = rest.first() {
         let subjects = rest.iter().flat_map(|finding| finding.subjects.clone()).collect();
-        findings.push(Finding { subjects, ..Finding::warning(first.check, describe_rest(rest.len())) });
+        let summary = Finding::warning(first.check, describe_rest(rest.len()));
+        findings.push(Finding { subjects, is_denial: first.is_denial, ..summary });
     }
     findings
 }

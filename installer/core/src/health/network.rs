@@ -6,6 +6,7 @@
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
 };
 
 use jiff::{SignedDuration, Timestamp};
@@ -46,6 +47,8 @@ pub enum Part {
     Peer(String),
     /// The same, only for packets of the pods' MTU.
     LargePackets(String),
+    /// A connection to the API server at this address.
+    ApiServer(IpAddr),
 }
 
 /// By the nodes at a path's ends, in order: what one of them has reported.
@@ -71,6 +74,25 @@ pub fn findings(agents: &BTreeMap<String, Agent>, now: Timestamp) -> Vec<Finding
         }));
     }
     findings
+}
+
+/// `masters` has the names of those whose API servers serve the other masters, by address. The list names the others already.
+pub fn of_api_servers(agents: &BTreeMap<String, Agent>, masters: &BTreeMap<IpAddr, String>) -> Vec<Finding> {
+    let finding = |(address, master): (&IpAddr, &String)| {
+        let failure_of =
+            |agent: &Agent| agent.failures.iter().find(|failure| failure.part == Part::ApiServer(*address)).cloned();
+        let failures: Vec<_> = agents.iter().filter_map(|(node, agent)| Some((node, failure_of(agent)?))).collect();
+        let (_, first) = failures.iter().min_by_key(|(_, failure)| failure.since)?;
+
+        let message = format!(
+            "{master} takes no connections from the node {} ({}), so some requests of pods to the API fail: open the port to the \
+             nodes on {address}.",
+            listed(failures.iter().map(|(node, _)| *node)),
+            printable(&first.error),
+        );
+        Some(Finding::warning(Check::NodeAccess, message).of(master).since(Some(first.since)))
+    };
+    masters.iter().filter_map(finding).collect()
 }
 
 fn of_own_part(node: &str, Failure { part, since, error }: &Failure) -> Option<Finding> {
@@ -99,7 +121,7 @@ fn of_own_part(node: &str, Failure { part, since, error }: &Failure) -> Option<F
             "keep its network manager from deleting routes, as with ManageForeignRoutes=no for systemd-networkd. Then delete those pods, \
              or reboot the node",
         ),
-        Part::Peer(_) | Part::LargePackets(_) => return None,
+        Part::Peer(_) | Part::LargePackets(_) | Part::ApiServer(_) => return None,
     };
 
     let message = format!("The node {node} {what} since {since:.0} ({}): {remedy}.", printable(error));
@@ -242,5 +264,16 @@ mod tests {
 
         assert_eq!(findings.len(), 2 * (LINES_MAX + 1));
         assert_eq!(findings.last().unwrap().subjects.len(), 1000 - LINES_MAX);
+    }
+
+    #[test]
+    fn a_master_that_serves_only_the_other_masters_is_named() {
+        let address = IpAddr::from([192, 0, 2, 12]);
+        let failure =
+            Failure { part: Part::ApiServer(address), since: Timestamp::UNIX_EPOCH, error: "timed out".into() };
+        let agents = BTreeMap::from([("n1".to_owned(), Agent { failures: vec![failure], ..Agent::default() })]);
+
+        assert_eq!(of_api_servers(&agents, &[(address, "m2".to_owned())].into())[0].subjects, ["m2"]);
+        assert_eq!(of_api_servers(&agents, &BTreeMap::new()), []);
     }
 }

@@ -31,6 +31,7 @@ pub struct SelfCheck {
     /// By node, when the certificate that it uses expires, in seconds since the epoch.
     pub expiring_nodes: BTreeMap<String, i64>,
     pub revoked_nodes: BTreeSet<String>,
+    pub denied_writes: Vec<DeniedWrite>,
     /// The path of an audit log whose rotated files from an earlier release are past the retention.
     pub old_audit_logs: Option<String>,
 }
@@ -50,6 +51,15 @@ pub struct FailingWebhook {
     /// Of its configuration when the calls failed.
     pub resource_version: String,
     pub failures: FailedCalls,
+}
+
+/// A write of a controller, the scheduler or a node that admission keeps denying.
+#[derive(Clone, Debug, Deserialize)]
+pub struct DeniedWrite {
+    pub namespace: String,
+    pub resource: String,
+    pub since: Timestamp,
+    pub message: String,
 }
 
 #[derive(Clone, Debug, Deserialize)]

@@ -11,6 +11,7 @@ use super::{
     Check, Finding,
     finding::{bounded, printable},
     objects::{is_plain_name, recent_events, text, time},
+    servers::DeniedWrite,
 };
 use crate::{extensions::items, names::listed};
 
@@ -84,7 +85,8 @@ pub fn of_pending_pods(pods: &Value, now: Timestamp) -> Option<Finding> {
         "The scheduler has not tried the pod {pod} since {since:.0}: check args.scheduler, and run `journalctl -u xebec-master` on the \
          master that leads it."
     );
-    Some(Finding::warning(Check::ControlLoops, message).of("scheduler").since(Some(since)))
+    let needs = vec![format!("pods/binding in {}", pod.split('/').next().unwrap_or_default())];
+    Some(Finding { needs, ..Finding::warning(Check::ControlLoops, message).of("scheduler").since(Some(since)) })
 }
 
 /// For a list of Deployments. Their controller gives each that it has seen an `observedGeneration`.
@@ -96,7 +98,8 @@ pub fn of_deployments(deployments: &Value, now: Timestamp) -> Option<Finding> {
         "The controllers have not acted on the Deployment {deployment} since {since:.0}: check its Events and args.controllers, and run \
          `journalctl -u xebec-master` on the master that leads them."
     );
-    Some(Finding::warning(Check::ControlLoops, message).of("controllers").since(Some(since)))
+    let needs = vec![format!("replicasets in {}", deployment.split('/').next().unwrap_or_default())];
+    Some(Finding { needs, ..Finding::warning(Check::ControlLoops, message).of("controllers").since(Some(since)) })
 }
 
 /// For lists of NetworkPolicies and of the ConfigMaps that nodes enforce. Each of those is named after its policy's UID.
@@ -150,26 +153,89 @@ fn owner_path(event: &Value) -> Option<String> {
     is_plain_name(name).then(|| format!("/apis/{group}/v1/namespaces/{namespace}/{plural}/{name}"))
 }
 
-/// The texts are Kubernetes' own, and an Event has nothing else of the denial.
 fn denial(owner_path: String, event: &Value) -> Option<Denial> {
-    let message = text(&event["message"]);
-    let between = |start: &str, end: &str| Some(message.split_once(start)?.1.split_once(end)?.0.to_owned());
-    let namespace = text(&event["metadata"]["namespace"]).to_owned();
-
+    let namespace = text(&event["metadata"]["namespace"]);
     let owner = &event["involvedObject"];
     let owner = format!("{} {namespace}/{}", text(&owner["kind"]), text(&owner["name"]));
-    let by = if let Some(webhook) = between("admission webhook \"", "\" denied") {
-        Denier::Webhook(webhook)
-    } else if let Some(policy) = between("ValidatingAdmissionPolicy '", "'") {
-        Denier::Policy(policy)
-    } else if message.contains("violates PodSecurity") {
-        Denier::PodSecurity { namespace }
-    } else if [" usage per ", " limit to request ratio per "].iter().any(|words| message.contains(words)) {
-        Denier::LimitRange { namespace }
-    } else {
-        Denier::Quota { namespace, name: between("exceeded quota: ", ",").or_else(|| between("failed quota: ", ":"))? }
+    Some(Denial { owner_path, owner, by: Denier::of(text(&event["message"]), namespace)? })
+}
+
+impl Denier {
+    /// The texts are Kubernetes' own, and neither an Event nor a Status has anything else of the denial.
+    fn of(message: &str, namespace: &str) -> Option<Self> {
+        let between = |start: &str, end: &str| Some(message.split_once(start)?.1.split_once(end)?.0.to_owned());
+        let namespace = namespace.to_owned();
+
+        Some(if let Some(webhook) = between("admission webhook \"", "\" denied") {
+            Self::Webhook(webhook)
+        } else if let Some(policy) = between("ValidatingAdmissionPolicy '", "'") {
+            Self::Policy(policy)
+        } else if message.contains("violates PodSecurity") {
+            Self::PodSecurity { namespace }
+        } else if [" usage per ", " limit to request ratio per "].iter().any(|words| message.contains(words)) {
+            Self::LimitRange { namespace }
+        } else {
+            Self::Quota {
+                namespace,
+                name: between("exceeded quota: ", ",").or_else(|| between("failed quota: ", ":"))?,
+            }
+        })
+    }
+
+    /// Its check, its subject, and what a sentence calls it.
+    fn describe(&self) -> (Check, String, String) {
+        match self {
+            Self::Quota { namespace, name } => {
+                (Check::Quotas, format!("{namespace}/{name}"), format!("The quota {namespace}/{name}"))
+            }
+            Self::Webhook(name) => (Check::Webhooks, name.clone(), format!("The webhook {name}")),
+            Self::Policy(name) => (Check::Webhooks, name.clone(), format!("The ValidatingAdmissionPolicy {name}")),
+            Self::PodSecurity { namespace } => (Check::Webhooks, namespace.clone(), "PodSecurity".to_owned()),
+            Self::LimitRange { namespace } => {
+                (Check::Quotas, namespace.clone(), format!("A LimitRange in {namespace}"))
+            }
+        }
+    }
+}
+
+/// One finding for each of the `deniers` that denies other writes than new pods.
+pub fn of_denied_writes(writes: &[&DeniedWrite], deniers: &Deniers<'_>) -> Vec<Finding> {
+    let mut by_denier = BTreeMap::<Denier, Vec<&DeniedWrite>>::new();
+    for write in writes {
+        if let Some(denier) = Denier::of(&write.message, &write.namespace).filter(|denier| deniers.contains(denier)) {
+            by_denier.entry(denier).or_default().push(write);
+        }
+    }
+
+    let finding = |(denier, writes): (&Denier, &Vec<&DeniedWrite>)| {
+        let place = |write: &&DeniedWrite| match write.namespace.as_str() {
+            "" => write.resource.clone(),
+            namespace => format!("{} in {namespace}", write.resource),
+        };
+        let places: BTreeSet<_> = writes.iter().map(place).collect();
+
+        let (check, subject, name) = denier.describe();
+        let remedy = if check == Check::Quotas {
+            "raise it, or free what it counts"
+        } else {
+            "exempt the system's users from it"
+        };
+        let message = format!(
+            "{} denies the cluster's own writes of {} ({}): {remedy}.",
+            printable(&name),
+            listed(&places),
+            printable(&writes[0].message)
+        );
+        let since = writes.iter().map(|write| write.since).min();
+        Finding {
+            is_denial: true,
+            denied: Vec::from_iter(places),
+            ..Finding::warning(check, message).of(subject).since(since)
+        }
     };
-    Some(Denial { owner_path, owner, by })
+    bounded(by_denier.iter().map(finding).collect(), |rest| {
+        format!("{rest} more webhooks, policies and quotas deny writes.")
+    })
 }
 
 /// Whether the owner of a [`Denial`] still wants a pod that it does not have.
@@ -197,38 +263,22 @@ pub fn of_denials(denials: &[Denial]) -> Vec<Finding> {
     let finding = |(denier, denials): (&Denier, Vec<&Denial>)| {
         let owners = listed(denials.iter().map(|denial| &denial.owner));
         let events = "run `kubectl get events -A --field-selector reason=FailedCreate`";
-        match denier {
+        let rest = match denier {
             Denier::Quota { namespace, name } => {
-                let remedy =
-                    format!("run `kubectl -n {namespace} describe quota {name}`, and raise it or free what it counts");
-                Finding::warning(
-                    Check::Quotas,
-                    format!("The quota {namespace}/{name} denies the pods of {owners}: {remedy}."),
-                )
-                .of(format!("{namespace}/{name}"))
+                format!(": run `kubectl -n {namespace} describe quota {name}`, and raise it or free what it counts")
             }
-            Denier::Webhook(name) => {
-                let message =
-                    format!("The webhook {} denies the pods of {owners}: for its reason, {events}.", printable(name));
-                Finding::warning(Check::Webhooks, message).of(name)
-            }
-            Denier::Policy(name) => {
-                let policy = format!("The ValidatingAdmissionPolicy {}", printable(name));
-                let message = format!("{policy} denies the pods of {owners}: for its reason, {events}.");
-                Finding::warning(Check::Webhooks, message).of(name)
-            }
+            Denier::Webhook(_) | Denier::Policy(_) => format!(": for its reason, {events}"),
             Denier::PodSecurity { namespace } => {
-                let label = format!("the label pod-security.kubernetes.io/enforce of the namespace {namespace}");
-                let message = format!("PodSecurity denies the pods of {owners}, by {label}: for its reason, {events}.");
-                Finding::warning(Check::Webhooks, message).of(namespace)
+                format!(
+                    ", by the label pod-security.kubernetes.io/enforce of the namespace {namespace}: for its reason, {events}"
+                )
             }
-            Denier::LimitRange { namespace } => {
-                let message = format!(
-                    "A LimitRange in {namespace} denies the pods of {owners}: run `kubectl -n {namespace} describe limitrange`."
-                );
-                Finding::warning(Check::Quotas, message).of(namespace)
-            }
-        }
+            Denier::LimitRange { namespace } => format!(": run `kubectl -n {namespace} describe limitrange`"),
+        };
+
+        let (check, subject, name) = denier.describe();
+        let message = format!("{} denies the pods of {owners}{rest}.", printable(&name));
+        Finding { is_denial: true, ..Finding::warning(check, message).of(subject) }
     };
 
     let (quotas, others): (Vec<_>, Vec<_>) =
@@ -366,5 +416,33 @@ mod tests {
 
         assert!(lacks_pods(&set(1)) && !lacks_pods(&set(2)));
         assert!(lacks_pods(&job(json!([]))) && !lacks_pods(&job(json!([{"type": "Complete", "status": "True"}]))));
+    }
+
+    #[test]
+    fn a_quota_that_denies_another_write_is_named_while_it_exists() {
+        let write = DeniedWrite {
+            namespace: "shop".into(),
+            resource: "replicasets".into(),
+            since: Timestamp::UNIX_EPOCH,
+            message: "exceeded quota: small, used: 1".into(),
+        };
+        let findings = |quotas: Value| {
+            let none = &Value::Null;
+            let webhooks = Vec::new();
+            let deniers = Deniers {
+                quotas: &quotas,
+                policy_bindings: none,
+                webhooks,
+                secured_namespaces: none,
+                limit_ranges: none,
+            };
+            of_denied_writes(&[&write], &deniers)
+        };
+
+        let found = findings(serde_json::json!({"items": [{"metadata": {"namespace": "shop", "name": "small"}}]}));
+        assert!(
+            found[0].message.starts_with("The quota shop/small denies the cluster's own writes of replicasets in shop")
+        );
+        assert_eq!(findings(Value::Null), []);
     }
 }

@@ -28,7 +28,7 @@ use xebec_node_core::{
     self_check::{ANNOTATION, Failures, Part, Report, links_without_route, neighbors},
 };
 
-use super::{Network, probe, probe_sandbox::ProbeSandbox};
+use super::{Network, api_endpoints::ApiEndpoints, probe, probe_sandbox::ProbeSandbox};
 use crate::{dns, network_policy::Enforcer};
 
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -50,14 +50,19 @@ impl SelfCheck {
         let started = Instant::now();
         let mut failures = Failures::default();
         let mut sandbox = None;
+        let mut api_endpoints = ApiEndpoints::default();
         loop {
             // First, since the services have only just been started.
             tokio::time::sleep(jitter(INTERVAL, JITTER)).await;
 
             let peers = if self.routes_pods() { self.peers() } else { Vec::new() };
-            let (of_dns, of_peers) = tokio::join!(self.dns_error(), self.peer_errors(&peers));
+            let (of_dns, of_peers, of_masters) = tokio::join!(
+                self.dns_error(),
+                self.peer_errors(&peers),
+                api_endpoints.errors(&self.network.slices.cache)
+            );
             let mut errors = self.rule_errors();
-            errors.extend(of_dns.into_iter().chain(of_peers).chain(self.pod_route_error()));
+            errors.extend(of_dns.into_iter().chain(of_peers).chain(of_masters).chain(self.pod_route_error()));
 
             let servers = self.reached_servers(&peers, &errors);
             errors.extend(self.firewall_error(&mut sandbox, &servers).await);
