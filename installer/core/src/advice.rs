@@ -65,10 +65,13 @@ impl FromIterator<Finding> for Advice {
 
 /// The messages of [`findings`], as release 0.4 has exported them.
 pub fn advise(survey: &Survey, seen: &Observation) -> Advice {
-    findings(survey, seen).into_iter().collect()
+    findings(survey, seen, &Witnesses::new()).into_iter().collect()
 }
 
-pub fn findings(survey: &Survey, seen: &Observation) -> Vec<Finding> {
+/// By a member that does not respond here, a master to which it does.
+pub type Witnesses = BTreeMap<String, String>;
+
+pub fn findings(survey: &Survey, seen: &Observation, witnesses: &Witnesses) -> Vec<Finding> {
     let mut findings = Vec::from_iter(of_this_master(survey, seen));
     for (name, report) in &seen.reports {
         if *name == seen.name || survey.members().iter().any(|member| member.name == *name && survey.is_healthy(member))
@@ -79,7 +82,11 @@ pub fn findings(survey: &Survey, seen: &Observation) -> Vec<Finding> {
 
     if survey.serving().is_some() {
         for member in survey.members() {
-            findings.extend(of_member(survey, member, seen).into_iter().map(|finding| finding.of(member.label())));
+            let found = match witnesses.get(&member.label()) {
+                Some(witness) if !survey.is_healthy(member) => vec![of_path(member, witness, seen)],
+                _ => of_member(survey, member, seen),
+            };
+            findings.extend(found.into_iter().map(|finding| finding.of(member.label())));
         }
         findings.extend(of_probes(seen));
         findings.extend(of_cluster(survey, seen));
@@ -128,16 +135,36 @@ fn of_this_master(survey: &Survey, seen: &Observation) -> Option<Finding> {
     Some(Finding::failure(Check::Masters, failure).of(&seen.name))
 }
 
+fn of_path(member: &Member, witness: &str, seen: &Observation) -> Finding {
+    let message = format!(
+        "{} responds to {witness}, but not to {}: check the network and the firewalls between them, on ports 2379 and 2380.",
+        member.label(),
+        seen.name
+    );
+    Finding::failure(Check::Masters, message)
+}
+
 fn of_member(survey: &Survey, member: &Member, seen: &Observation) -> Vec<Finding> {
     let name = member.label();
     let mut findings =
         Vec::from_iter(fault_of(survey, member, seen).map(|fault| Finding::failure(Check::Masters, fault)));
 
     for alarm in survey.status_of(member).iter().flat_map(|status| &status.alarms) {
-        findings.push(Finding::failure(
-            Check::StoreWrites,
-            format!("{name} reports `{alarm}`: see the troubleshooting page."),
-        ));
+        // Every member lists the alarms of all.
+        let is_of = |member: &Member| alarm.contains(&format!("memberID:{} ", member.id));
+        if !is_of(member) && survey.members().iter().any(|other| is_of(other) && survey.status_of(other).is_some()) {
+            continue;
+        }
+
+        let message = if is_of(member) && alarm.contains("NOSPACE") {
+            format!(
+                "{name} has raised the alarm NOSPACE, since its disk is full or the store has reached its quota-backend-bytes: free \
+                 space there or delete objects, or roll back a quota that was just lowered."
+            )
+        } else {
+            format!("{name} reports `{alarm}`: see the troubleshooting page.")
+        };
+        findings.push(Finding::failure(Check::StoreWrites, message));
     }
     if let Some(skew) = seen.clock_skews.get(&name)
         && skew.abs() > CLOCK_SKEW_MAX
@@ -173,6 +200,8 @@ fn fault_of(survey: &Survey, member: &Member, seen: &Observation) -> Option<Stri
         format!(
             "{name} is down, and has a new package: if it does not start, see \"A bad upgrade\" on the disaster recovery page."
         )
+    } else if !survey.is_healthy(member) && name == seen.name {
+        format!("{name} is down: start it, or read its log.")
     } else if !survey.is_healthy(member) {
         format!("{name} is down: start it, or {replace}.")
     } else {
@@ -212,7 +241,7 @@ fn of_report(name: &str, report: &Report, now: Timestamp) -> Vec<Finding> {
 fn of_probes(seen: &Observation) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Some(error) = &seen.write_error {
-        let message = format!("The store takes no writes ({error}): check the masters' disks.");
+        let message = format!("The store takes no writes ({error}): check the masters' disks, and the store's quota.");
         findings.push(Finding::failure(Check::StoreWrites, message));
     }
     if let Some(error) = &seen.secrets_error {
@@ -323,7 +352,7 @@ mod tests {
         let first = |response: Response| {
             let mut survey = survey(HEALTHY);
             survey.peers[1].response = response;
-            findings(&survey, &Observation::default())[0].message.clone()
+            findings(&survey, &Observation::default(), &Witnesses::new())[0].message.clone()
         };
         let mut full = survey("serving serving running").peers[1].status().unwrap().clone();
         full.alarms.push("xebec: this member's disk is nearly full".into());
@@ -331,6 +360,34 @@ mod tests {
         assert_eq!(first(Response::Status(full)), "m3 serves nothing, and its disk is full: free some space there.");
         assert!(first(Response::Failed("no response within 5 s".into())).contains("its process or its disk hangs"));
         assert!(first(Response::Failed("certificate not valid yet".into())).contains("compare its clock"));
+    }
+
+    #[test]
+    fn a_member_that_another_master_reaches_is_not_to_be_replaced() {
+        let mut survey = survey(HEALTHY);
+        survey.peers[1].response = Response::Unreachable("timed out".into());
+        let seen = Observation { name: "m1".into(), ..Observation::default() };
+
+        let found = findings(&survey, &seen, &[("m3".into(), "m2".into())].into());
+        assert!(found[0].message.starts_with("m3 responds to m2, but not to m1"), "{}", found[0].message);
+    }
+
+    #[test]
+    fn an_alarm_is_named_once_at_the_member_that_has_raised_it() {
+        let mut survey = survey(HEALTHY);
+        let alarm = format!("memberID:{} alarm:NOSPACE ", survey.peers[1].member.id);
+        for peer in &mut survey.peers {
+            let mut status = peer.status().unwrap().clone();
+            status.alarms.push(alarm.clone());
+            peer.response = Response::Status(status);
+        }
+
+        let found = findings(&survey, &Observation::default(), &Witnesses::new());
+        let of_writes: Vec<_> = found.iter().filter(|finding| finding.check == Check::StoreWrites).collect();
+        assert!(
+            matches!(of_writes[..], [only] if only.subjects == ["m3"] && only.message.contains("quota")),
+            "{of_writes:?}"
+        );
     }
 
     #[test]

@@ -117,8 +117,8 @@ impl Bucket {
     async fn upload(&self, file: &Path) -> Result<()> {
         let key = self.key(file);
         let mut uploaded = upload(&self.writer, file, &key).await;
-        if let (Err(error), Some(writer)) = (&uploaded, &self.checksum_writer)
-            && !is_denied(error)
+        if uploaded.is_err()
+            && let Some(writer) = &self.checksum_writer
         {
             uploaded = upload(writer, file, &key).await.or(uploaded);
         }

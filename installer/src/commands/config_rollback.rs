@@ -53,10 +53,13 @@ impl Rollback {
 
         let refusal = retry(WRITES_REFUSED_MIN, async || check_writes(machine).await).await.err();
         let mut number = self.revision;
+        let is_local_first = refusal.is_some();
         if let Some(error) = refusal {
             errln!("warning: the store takes no writes ({error:#}), so only this master can be rolled back from here");
             let revisions = Revisions::read_serializable(machine, keys).await?;
-            let wanted = find(&revisions, number)?;
+            // A master that has missed a rollback already runs the revision before the current one.
+            let is_current = revisions.current == Some(shared_config::digest(&shared_config::read(machine), keys));
+            let wanted = if is_current { find(&revisions, number)? } else { config_show::find(&revisions, number)? };
             if self.rollout.plan.dry_run {
                 outln!("1. restart this master into revision {}\ndry run: nothing was changed", wanted.number);
                 return Ok(());
@@ -69,7 +72,17 @@ impl Rollback {
         let machine = &Machine::load(&machine.dir).unwrap_or_else(|_| machine.clone());
         let rollout = Rollout::observe(machine, self.rollout).await?;
         let wanted = find(&rollout.revisions, number)?;
-        let plan = rollout.plan(&wanted.config, &rollout.base(), self.rollout)?;
+        let plan =
+            rollout.plan(&wanted.config, &rollout.base(), self.rollout).map_err(|error| {
+                match is_local_first {
+            false => error,
+            true => error.context(format!(
+                "this master runs revision {0} again, and the store takes writes; to restart the others into it, run \
+                 `xebec config rollback {0}` again",
+                wanted.number
+            )),
+        }
+            })?;
         announce(wanted);
 
         if !self.rollout.plan.dry_run {

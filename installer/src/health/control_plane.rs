@@ -40,6 +40,8 @@ struct Member {
     id: String,
     name: String,
     raft: Raft,
+    /// Why the responding master has no status of it.
+    error: Option<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -53,6 +55,11 @@ struct Raft {
 impl ControlPlane {
     pub async fn read(machine: &Machine, address: IpAddr) -> Result<Self> {
         Ok(serde_json::from_str(&machine.get(address, CONTROL_PLANE_PATH).await?)?)
+    }
+
+    /// The members that respond to this master.
+    pub(super) fn reached(&self) -> impl Iterator<Item = &String> {
+        self.members.iter().filter(|member| member.error.is_none()).map(|member| &member.name)
     }
 
     /// A warning for each slow disk and link.

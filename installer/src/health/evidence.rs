@@ -89,6 +89,7 @@ pub struct Evidence {
     /// By election.
     pub leaders: BTreeMap<String, String>,
     pub largest_namespaces: Vec<NamespaceUsage>,
+    witnesses: advice::Witnesses,
     /// Beside those that follow from `survey` and `seen`.
     findings: Vec<Finding>,
     unchecked: BTreeSet<Check>,
@@ -133,6 +134,7 @@ impl Evidence {
             seen,
             leaders: BTreeMap::new(),
             largest_namespaces: Vec::new(),
+            witnesses: advice::Witnesses::new(),
             findings: Vec::new(),
             unchecked: BTreeSet::new(),
             record: None,
@@ -158,7 +160,7 @@ impl Evidence {
     }
 
     pub fn health(&self) -> Health {
-        let findings = [advice::findings(&self.survey, &self.seen), self.findings.clone()].concat();
+        let findings = [advice::findings(&self.survey, &self.seen, &self.witnesses), self.findings.clone()].concat();
         let mut health = Health::new(findings, self.unchecked.clone());
         if let Some(record) = &self.record {
             record.date(&mut health, self.seen.now);
@@ -174,7 +176,7 @@ impl Evidence {
             return self.check_only(LOCAL_CHECKS);
         };
 
-        let (stored, writes, servers, cluster, virtual_ip, former_masters, configuration, old_archives) = tokio::join!(
+        let (stored, writes, servers, cluster, virtual_ip, former_masters, configuration, old_archives, witnesses) = tokio::join!(
             deadline.limit(read_store(machine, nearest)),
             join_all(healthy.iter().map(|member| deadline.limit(masters::write(machine, member.address)))),
             join_all(healthy.iter().map(|member| masters::probe_api_server(machine, member.address, deadline))),
@@ -183,7 +185,9 @@ impl Evidence {
             deadline.limit(masters::running_former_masters(machine, survey, nearest)),
             deadline.limit(configuration::findings(machine)),
             deadline.limit(aging::of_old_archives(machine, survey.members())),
+            masters::witnesses(machine, survey, &healthy, deadline),
         );
+        self.witnesses = witnesses;
 
         if let Some((reports, record)) =
             self.read("The masters' reports", &[Check::Certificates, Check::Backups], stored)

@@ -8,6 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 use xebec_api::Release;
 use xebec_installer_core::{
+    advice::Witnesses,
     health::servers::{Kubernetes, SelfCheck},
     settings::VIRTUAL_IP,
     survey::{Member, Response, Survey},
@@ -97,6 +98,29 @@ pub(super) async fn probe_virtual_ip(machine: &Machine, survey: &Survey) -> Resu
     let is_own = survey.members().iter().any(|member| response.served_by == format!("{:x}", member.id));
     ensure!(is_own, "a master of another cluster answers at {address}");
     Ok(())
+}
+
+/// Silence towards this master does not show that a member is down.
+pub(super) async fn witnesses(
+    machine: &Machine,
+    survey: &Survey,
+    healthy: &[&Member],
+    deadline: Deadline,
+) -> Witnesses {
+    let is_silent = |name: &&String| survey.find(name).is_ok_and(|member| survey.status_of(member).is_none());
+    if !survey.members().iter().any(|member| is_silent(&&member.name)) {
+        return Witnesses::new();
+    }
+
+    let others: Vec<_> = healthy.iter().filter(|member| member.address != survey.address).collect();
+    let views = join_all(others.iter().map(|member| deadline.limit(ControlPlane::read(machine, member.address)))).await;
+
+    let mut witnesses = Witnesses::new();
+    for (witness, view) in others.iter().zip(views) {
+        let reached = view.iter().flat_map(ControlPlane::reached).filter(is_silent);
+        witnesses.extend(reached.map(|name| (name.clone(), witness.label())));
+    }
+    witnesses
 }
 
 pub(super) async fn running_former_masters(machine: &Machine, survey: &Survey, store: IpAddr) -> Result<Vec<String>> {

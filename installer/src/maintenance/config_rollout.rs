@@ -337,6 +337,10 @@ impl Follower {
         Ok(is_requested || (has_waited && failed != self.revisions.current))
     }
 
+    pub fn is_current(&self, digest: &str) -> bool {
+        self.revisions.current.as_deref() == Some(digest)
+    }
+
     /// Writes the current revision into the master's files. Returns whether the master would start with them.
     pub async fn write_files(&self, state: &State) -> Result<bool> {
         let dir = &state.machine.dir;

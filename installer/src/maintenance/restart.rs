@@ -5,7 +5,8 @@
 //! the restart lock in the store. The master releases the lock when it is ready again and its trial is over. If it does
 //! not return, the lock expires with its lease. A forced command excuses the masters that were down at its start.
 //!
-//! Otherwise the restart is postponed, with two exceptions. A master that runs with invalid certificates cannot reach
+//! Otherwise the restart is postponed, with three exceptions. A full store grants no lock, so a master that alone is behind the cluster's
+//! configuration follows without it. A master that runs with invalid certificates cannot reach
 //! the store, so it restarts without the lock. Certificates that are about to expire are renewed in place.
 
 use std::time::Duration;
@@ -90,7 +91,12 @@ async fn check(state: &State, store: &StoreClient, follower: &mut Follower) -> R
         }
         Action::RestartNow => config_watch::would_start(state).await,
         Action::RestartInTurn if pending.must_follow_config => {
-            pending.is_lock_free && lock(state, store).await? && follow_config(state, store, follower).await?
+            let has_turn = pending.is_lock_free
+                && match lock(state, store).await {
+                    Err(_) if is_spare_in_full_store(state, store, follower).await? => true,
+                    locked => locked?,
+                };
+            has_turn && follow_config(state, store, follower).await?
         }
         Action::RestartInTurn => {
             pending.is_lock_free && config_watch::would_start(state).await && lock(state, store).await?
@@ -116,6 +122,20 @@ async fn check(state: &State, store: &StoreClient, follower: &mut Follower) -> R
     };
     tracing::info!("restarting for {cause}");
     Ok(true)
+}
+
+/// A master that was down during a rollback may bring back the quota that fills the store, which then grants no lock. It needs none if
+/// a majority runs the current revision: none of those restarts meanwhile.
+async fn is_spare_in_full_store(state: &State, store: &StoreClient, follower: &Follower) -> Result<bool> {
+    if !store.status().await?.errors.iter().any(|alarm| alarm.contains("NOSPACE")) {
+        return Ok(false);
+    }
+
+    let masters = shared_config::masters(store).await?;
+    let others = masters.iter().filter(|(name, _)| **name != state.machine.installation.name);
+    let current =
+        others.filter(|(_, config)| config.as_ref().is_some_and(|config| follower.is_current(&config.running)));
+    Ok(current.count() > masters.len() / 2)
 }
 
 /// A request is good for one attempt.

@@ -111,7 +111,7 @@ impl Finding {
             (Nodes | Kubelets | PodNetwork, Webhooks | AggregatedApis) => is_needed,
             (AggregatedApis, Namespaces) => is_needed,
             (Nodes, PodStarts) => has_same_subjects,
-            (Webhooks | Quotas, ControlLoops) if self.is_denial => is_subset(&other.needs, &self.denied),
+            (Webhooks | Quotas, ControlLoops) if is_subset(&other.needs, &self.denied) => true,
             (Webhooks, _) => self.blocks_leases && is_general_silence,
             _ => false,
         }

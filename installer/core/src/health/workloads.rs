@@ -227,8 +227,10 @@ pub fn of_denied_writes(writes: &[&DeniedWrite], deniers: &Deniers<'_>) -> Vec<F
             printable(&writes[0].message)
         );
         let since = writes.iter().map(|write| write.since).min();
+        let blocks_leases = writes.iter().any(|write| write.resource == "leases");
         Finding {
             is_denial: true,
+            blocks_leases,
             denied: Vec::from_iter(places),
             ..Finding::warning(check, message).of(subject).since(since)
         }
