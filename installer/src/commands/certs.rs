@@ -13,6 +13,7 @@ use kube::{
 use serde_json::{Value, json};
 use xebec_installer_core::{
     encryption::{covers_secrets, readable_prefixes},
+    plan::Refusal,
     plans::rotate::{self, Kinds, Observation, Step, Unfinished},
     report::Report,
 };
@@ -29,7 +30,7 @@ use crate::{
         Machine, encryption,
         keys::{Keys, Rotation, SharedKeys, active_ca},
         read_document,
-        records::{KEYRING_KEY, MASTERS_PREFIX},
+        records::{KEYRING_KEY, MASTERS_PREFIX, SERVICE_ACCOUNT_ROTATION_KEY},
         store_client::StoreClient,
     },
     wait::retry,
@@ -42,6 +43,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_MAX: Duration = Duration::from_secs(10);
 /// Secrets that may fail before one pass over them ends.
 const FAILED_REWRITES_MAX: usize = 3;
+/// Kubelets replace every token within it.
+const TOKENS_IN_USE_MAX: Duration = Duration::from_hours(24);
 const WAY_BACK: &str = "the old keys are accepted until a rotation's last step, so remove the cause and run `xebec certs rotate`; \
                         after that step, only a backup has them";
 const COLUMNS: [(&str, &str); 4] =
@@ -130,8 +133,14 @@ async fn rotate(machine: &Machine, wanted: Kinds, flags: PlanFlags, check_args: 
         has_own_encryption: own_encryption.as_ref().is_some_and(covers_secrets),
     };
 
+    let mut plan = rotate::plan(&seen, wanted, flags.force)?;
+    if wanted.service_account && seen.unfinished.is_none() && may_use_the_key_before_last(machine).await? {
+        let reason = "the ServiceAccount key was rotated less than a day ago, and tokens of the key before it would be rejected at once";
+        plan.require(Err(Refusal::new(reason, "wait until the pods and other clients have new tokens")), flags.force)?;
+    }
+
     let mut guard = Guard::new(machine, WAY_BACK);
-    carry_out(rotate::plan(&seen, wanted, flags.force)?, flags.dry_run, async |step| match step {
+    carry_out(plan, flags.dry_run, async |step| match step {
         Step::AwaitMasters | Step::AwaitNodes => rotating.perform(step).await,
         step => guard.step_of_masters(rotating.perform(step)).await,
     })
@@ -140,6 +149,13 @@ async fn rotate(machine: &Machine, wanted: Kinds, flags: PlanFlags, check_args: 
         outln!("rotated; copy {} again, and take a backup", machine.kubeconfig().display());
     }
     Ok(())
+}
+
+/// Whether there may be pods with tokens that the next rotation of the ServiceAccount key makes invalid.
+async fn may_use_the_key_before_last(machine: &Machine) -> Result<bool> {
+    let store = StoreClient::local(machine)?;
+    Ok(store.get(SERVICE_ACCOUNT_ROTATION_KEY).await?.is_some()
+        && store.has_prefix(&machine.registry_key("minions/")).await?)
 }
 
 fn unfinished(rotation: &Rotation) -> Unfinished {
@@ -190,7 +206,14 @@ impl<'a> Rotating<'a> {
             Step::AwaitMasters => {}
             Step::RenewCertificates => self.publish(None).await?,
             Step::Trust => self.publish(Some(Phase::Trust)).await?,
-            Step::Switch => self.publish(Some(Phase::Switch)).await?,
+            Step::Switch => {
+                if self.kinds.contains(&KeyKind::ServiceAccount) {
+                    StoreClient::local(self.machine)?
+                        .put_for(SERVICE_ACCOUNT_ROTATION_KEY, Vec::new(), TOKENS_IN_USE_MAX)
+                        .await?;
+                }
+                self.publish(Some(Phase::Switch)).await?;
+            }
             Step::RewriteSecrets => retry(RETRY_MAX, async || self.rewrite_secrets().await)
                 .await
                 .context("the old key is kept; remove the cause, and run `xebec certs rotate` again")?,

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use xebec_installer_core::{
     config_revisions::SharedConfig,
@@ -218,11 +218,15 @@ impl<'a> Rollout<'a> {
         self.restart(own, limit).await?;
 
         let recorded = retry(SETTLE_MAX, async || Revisions::read(self.machine, &self.keys).await).await?;
-        ensure!(
-            config_show::find(&recorded, None)?.config == *wanted,
-            "another master's change came first, and this one follows it; your files are kept as NAME.replaced-TIME"
-        );
-        Ok(())
+        if config_show::find(&recorded, None)?.config == *wanted {
+            return Ok(());
+        }
+
+        let digest = shared_config::digest(wanted, &self.keys);
+        if let Some(failure) = config_trial::failure(&self.machine.dir)?.filter(|failure| failure.digest == digest) {
+            bail!("{} has returned to its last good configuration: {}", own.name, failure.reason);
+        }
+        bail!("another master's change came first, and this one follows it; your files are kept as NAME.replaced-TIME")
     }
 
     /// Restarts a master, unless it has taken the current revision by itself.

@@ -115,7 +115,10 @@ async fn drop_edit(machine: &Machine, keys: &Keys) -> Result<()> {
     let checked = config::check_dropped_keys(machine, keys, &after).await;
     checked.context("refused: the edit's encryption key is in use; `xebec config apply` keeps it")?;
 
-    shared_config::write(machine, &current.config)?;
+    // The edit may also be of a setting that this master has for itself. The node's flags are no part of one.
+    let mut running = machine.running_config()?;
+    running.args.node.clone_from(&machine.config.args.node);
+    shared_config::write(&machine.with_config(running), &current.config)?;
     outln!("this master's files have revision {}", current.number);
     Ok(())
 }

@@ -126,7 +126,15 @@ async fn deploy(machine: &Machine, server: &ApiServer) -> Result<()> {
 
 fn deployment(name: &str, run: &str) -> Value {
     let labels = json!({LABEL: run});
-    let container = json!({"name": "none", "image": "xebec.invalid/none"});
+
+    // It meets the strictest Pod Security Standard, and a quota that wants resources stated.
+    let security = json!({
+        "runAsNonRoot": true, "allowPrivilegeEscalation": false,
+        "capabilities": {"drop": ["ALL"]}, "seccompProfile": {"type": "RuntimeDefault"},
+    });
+    let resources = json!({"limits": {"cpu": "10m", "memory": "16Mi"}});
+    let container =
+        json!({"name": "none", "image": "xebec.invalid/none", "securityContext": security, "resources": resources});
     json!({
         "metadata": {"name": name, "labels": labels},
         "spec": {

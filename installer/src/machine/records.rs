@@ -29,6 +29,8 @@ pub const MANIFEST_JOBS_PREFIX: &str = "/xebec/manifest-jobs/";
 pub const PREPARED_TOKENS_KEY: &str = "/xebec/prepared-tokens";
 /// The members from before the last restore; bound to a lease.
 pub const FORMER_MASTERS_KEY: &str = "/xebec/former-masters";
+/// Exists for a day after a rotation of the ServiceAccount key; bound to a lease.
+pub const SERVICE_ACCOUNT_ROTATION_KEY: &str = "/xebec/service-account-rotation";
 /// When the cluster began to delete the archives of former masters.
 pub const RETENTION_START_KEY: &str = "/xebec/retention-start";
 /// Followed by a master's name: by directory or bucket, the former masters whose archives from before that time it finds there.

@@ -63,10 +63,16 @@ impl Record {
             let is_same = |known: &&Finding| {
                 (known.check, known.severity) == (finding.check, finding.severity)
                     && known.subjects.first() == finding.subjects.first()
+                    && (!finding.subjects.is_empty() || opening(known).eq(opening(finding)))
             };
             finding.since = finding.since.or_else(|| self.health.all().find(is_same)?.since);
         });
     }
+}
+
+/// What tells two findings of one check apart if they have no subject. The rest may quote a changing error.
+fn opening(finding: &Finding) -> impl Iterator<Item = &str> {
+    finding.message.split(' ').take(2)
 }
 
 #[cfg(test)]

@@ -182,8 +182,8 @@ fn refused_credentials(servers: &Servers) -> Vec<Finding> {
     }
     if servers.values().any(|server| server.rejects_token) {
         let message = format!(
-            "ServiceAccount tokens that pods still use are rejected on {}: accept their issuer, audience and key again, as with \
-             `xebec config rollback`, or restart the pods.",
+            "ServiceAccount tokens that pods still use are rejected on {}: if a setting has changed their issuer, audience or key, run \
+             `xebec config rollback`. Otherwise restart the pods; kubelets replace the tokens, and this ends, within 48 minutes.",
             masters(|server| server.rejects_token)
         );
         findings.push(Finding::failure(Check::Tokens, message));
