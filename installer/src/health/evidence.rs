@@ -110,7 +110,8 @@ struct ClusterReads {
 
 /// The list as it is now.
 pub async fn examine(machine: &Machine) -> Health {
-    Box::pin(Evidence::gather(machine)).await.health()
+    let health = Box::pin(Evidence::gather(machine)).await.health();
+    Health { taken: Some(Timestamp::now()), ..health }
 }
 
 impl Evidence {

@@ -33,6 +33,6 @@ pub async fn run_proxy(
 #[deprecated(note = "internal to Xebec's node agent, which uses a successor")]
 pub async fn run_routes(node_name: String, nodes: Cache<Node>, stop: CancellationToken) -> Result<(), Error> {
     let anywhere = vec![IpNet::V4(Default::default()), IpNet::V6(Default::default())];
-    stop.run_until_cancelled(follow(node_name, Mode::Auto, anywhere, nodes)).await;
+    stop.run_until_cancelled(follow(node_name, || Mode::Auto, std::sync::Arc::default(), anywhere, nodes)).await;
     Ok(())
 }

@@ -46,7 +46,9 @@ impl Comparison<'_> {
 
         let needs_loops =
             finding.severity == Severity::Warning && matches!(finding.check, Nodes | PodStarts | Namespaces | Webhooks);
-        self.before.unchecked.contains(&finding.check)
+        let had_begun = finding.first_seen.zip(self.before.taken).is_some_and(|(first, taken)| first <= taken);
+        had_begun
+            || self.before.unchecked.contains(&finding.check)
             || (needs_loops && self.before.all().any(|known| known.check == Check::ControlLoops))
     }
 
@@ -107,6 +109,12 @@ mod tests {
 
         let blind = Health::new(Vec::new(), [Nodes].into());
         assert!(passes(&blind, [silent("n1")]));
+
+        let at = |second| jiff::Timestamp::from_second(second).ok();
+        let sandboxes =
+            |first| [Finding { first_seen: at(first), ..Finding::warning(PodStarts, "no sandbox").of("n1") }];
+        let early = Health { taken: at(10), ..health([]) };
+        assert!(passes(&early, sandboxes(5)) && !passes(&early, sandboxes(15)));
 
         let idle = health([Finding::warning(ControlLoops, "no pod is created").of("controllers")]);
         assert!(passes(&idle, [silent("n1")]) && !passes(&idle, [Finding::failure(Nodes, "no node reports")]));

@@ -42,6 +42,9 @@ pub struct Finding {
     /// What it denies, as `RESOURCE in NAMESPACE`.
     #[serde(skip)]
     pub(crate) denied: Vec<String>,
+    /// The earliest sign of it, which may be from before it had lasted long enough to be a finding.
+    #[serde(skip)]
+    pub(crate) first_seen: Option<Timestamp>,
 }
 
 impl Finding {
@@ -57,6 +60,7 @@ impl Finding {
             blocks_leases: false,
             is_denial: false,
             denied: Vec::new(),
+            first_seen: None,
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::{cmp::Reverse, collections::BTreeSet, fmt};
 
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::{Check, Finding, Severity};
@@ -12,6 +13,9 @@ pub struct Health {
     pub findings: Vec<Finding>,
     /// The checks whose evidence could not be read.
     pub unchecked: BTreeSet<Check>,
+    /// When its evidence was complete, for a list that a later one is compared with.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub taken: Option<Timestamp>,
 }
 
 /// The outcome of one check.
@@ -46,7 +50,7 @@ impl Health {
         }
 
         findings.sort_by_key(|cause| Reverse(cause.with_consequences().map(|finding| finding.severity).max()));
-        Self { findings, unchecked }
+        Self { findings, unchecked, taken: None }
     }
 
     /// Causes and consequences alike.

@@ -5,15 +5,18 @@
 
 use std::collections::BTreeMap;
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
 use super::{
     Check, Finding,
     finding::{bounded, printable},
-    objects::{condition, full_name, is_plain_name, lasting, recent_events, text},
+    objects::{condition, full_name, is_plain_name, lasting, recent_events, text, time},
 };
 use crate::{extensions::items, names::listed};
+
+/// A failure that began earlier, and went on, is a finding by now. One that did not go on says nothing of the present.
+const SERIES_MAX: SignedDuration = SignedDuration::from_mins(5);
 
 /// Of a list of pods on nodes, those that have long been without a sandbox, and since when.
 pub fn waiting(pods: &Value, now: Timestamp) -> Vec<(&Value, Timestamp)> {
@@ -42,13 +45,21 @@ pub fn findings(waiting: &[(&Value, Timestamp)], events: &Value, now: Timestamp)
             listed(&pods),
             printable(error),
         );
-        Finding::warning(Check::PodStarts, message).of(node).since(Some(since))
+        let finding = Finding::warning(Check::PodStarts, message).of(node).since(Some(since));
+        Finding { first_seen: first_failure(events, node, now), ..finding }
     };
     bounded(by_node.into_iter().map(finding).collect(), |rest| {
         format!(
             "{rest} more nodes create no sandboxes: run `kubectl get events -A --field-selector reason=FailedCreatePodSandBox`."
         )
     })
+}
+
+/// When the node's present series of failures began, also for pods that are gone.
+fn first_failure(events: &Value, node: &str, now: Timestamp) -> Option<Timestamp> {
+    let of_node = items(events).filter(|event| event["source"]["host"] == node || event["reportingInstance"] == node);
+    let times = of_node.filter_map(|event| time(&event["firstTimestamp"]).or_else(|| time(&event["eventTime"])));
+    times.filter(|first| now.duration_since(*first) < SERIES_MAX).min()
 }
 
 /// A container whose image its node fails to pull.
@@ -135,13 +146,18 @@ mod tests {
     #[test]
     fn a_pod_that_is_new_or_waits_for_a_volume_is_not_named() {
         let pods = json!({"items": [pod("failing", 10), pod("mounting", 0), pod("new", 90)]});
-        let event =
-            |uid| json!({"involvedObject": {"uid": uid}, "lastTimestamp": at(95), "message": "no IP\naddresses"});
+        let event = |uid| {
+            json!({
+                "involvedObject": {"uid": uid}, "source": {"host": "n1"},
+                "firstTimestamp": at(5), "lastTimestamp": at(95), "message": "no IP\naddresses",
+            })
+        };
         let events = json!({"items": [event("failing"), event("new")]});
 
         let [finding] = &findings(&waiting(&pods, at(100)), &events, at(100))[..] else { panic!("expected one") };
 
         assert_eq!(finding.subjects, ["n1"]);
+        assert_eq!(finding.first_seen, Some(at(5)));
         assert!(finding.message.contains("for shop/failing since 1970-01-01T00:00:10Z (no IP addresses)"), "{finding}");
     }
 }
