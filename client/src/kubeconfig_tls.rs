@@ -29,7 +29,12 @@ pub(crate) fn kubeconfig_tls(config: &kube::Config) -> Result<ClientConfig, Erro
 
     let policy = TlsPolicy::default();
     let verifier = match (&config.root_cert_file, &config.root_cert) {
-        _ if config.accept_invalid_certs => return Ok(tls),
+        // kube's verifier logs a warning at every handshake.
+        _ if config.accept_invalid_certs => {
+            let mut unverified = ClientConfig::clone(&xebec_pki::unverified_client_config());
+            unverified.client_auth_cert_resolver = tls.client_auth_cert_resolver;
+            return Ok(unverified);
+        }
         (Some(file), _) => ServerVerifier::load(file, &policy)?,
         (None, Some(roots)) => ServerVerifier::trusting(roots.iter().cloned().map(Into::into).collect(), &policy)?,
         (None, None) => return Ok(tls),

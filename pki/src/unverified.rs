@@ -10,9 +10,10 @@ use rustls::{
 
 use crate::{Authority, CertificateRequest, PROVIDER, TlsPolicy, tls::present_certificate_files, verifier};
 
-/// A client configuration that accepts any certificate whose key the server holds. For four uses only: fetching a chain
+/// A client configuration that accepts any certificate whose key the server holds. For five uses only: fetching a chain
 /// that is checked against a hash before anything is sent; probes, which upstream does not verify either (kubernetes
-/// `pkg/probe/http/http.go`); store peers under `--peer-auto-tls`; and kubelets under `--kubelet-insecure-tls`.
+/// `pkg/probe/http/http.go`); store peers under `--peer-auto-tls`; kubelets under `--kubelet-insecure-tls`; and a
+/// kubeconfig with `insecure-skip-tls-verify`.
 pub fn unverified_client_config() -> Arc<ClientConfig> {
     let builder = ClientConfig::builder_with_provider(PROVIDER.clone())
         .with_safe_default_protocol_versions()
