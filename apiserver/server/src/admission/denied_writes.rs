@@ -91,6 +91,7 @@ impl DeniedWrites {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use xebec_apiserver_core::request::Query;
 
     fn at(second: i64) -> Timestamp {
         Timestamp::from_second(second).unwrap()
@@ -98,7 +99,7 @@ mod tests {
 
     #[test]
     fn a_denial_counts_once_it_has_lasted_and_until_it_succeeds_or_is_given_up() {
-        let info = RequestInfo { namespace: "shop".into(), resource: "replicasets".into(), ..RequestInfo::default() };
+        let info = RequestInfo::new("POST", "/apis/apps/v1/namespaces/shop/replicasets", &Query::default());
         let denial = Status::bad_request("exceeded quota: small, requested: count/replicasets.apps=1");
         let writes = DeniedWrites::default();
 

@@ -187,7 +187,7 @@ impl Sink {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::audit::log_file::Retention;
+    use crate::audit::retention::Retention;
 
     #[tokio::test]
     async fn a_full_queue_drops_events_and_a_flush_writes_the_rest() {
