@@ -110,7 +110,7 @@ impl ApiClient {
         match tokio::time::timeout(self.timeout, self.exchange(method, path, body, fence)).await {
             Err(_) => Outcome::Unknown(format!("no answer within {:?}", self.timeout)),
             Ok(Err(error)) if never_sent(&error) => {
-                Outcome::Refused(0, serde_json::json!({"message": error.to_string()}))
+                Outcome::Refused(0, serde_json::json!({"message": format!("{error:#}")}))
             }
             Ok(Err(error)) => Outcome::Unknown(format!("{error:#}")),
             Ok(Ok((code, value))) if (200..300).contains(&code) => Outcome::Done(value),

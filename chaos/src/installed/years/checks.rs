@@ -62,7 +62,8 @@ pub(super) fn backup_restores(testbed: &Testbed<'_>, time: Time, now: Timestamp)
     let restored = cluster.run(&spare, &command)?;
     ensure!(restored.is_success, "the restore has failed: {}", restored.output);
 
-    let secret = api.at(spare.address).get(&format!("{CORE}/secrets/password")).context("the restored cluster")?;
+    let read = || api.at(spare.address).get(&format!("{CORE}/secrets/password"));
+    let secret = cluster.retry(STEP_MAX, read).context("the restored cluster")?;
     ensure!(secret["data"]["a"].is_string(), "the restored Secret is empty");
     spare.discard()
 }
