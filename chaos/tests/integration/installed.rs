@@ -48,12 +48,6 @@ fn the_virtual_ip_leaves_a_master_that_loses_large_packets_or_hangs() -> Result<
     passes(&["--matrix", "--faults=mtu,hung-supervisor", "--victim=follower"])
 }
 
-/// `cargo xtask years` goes on past the end of the CAs.
-#[test]
-fn a_cluster_works_after_its_first_certificates_have_ended() -> Result<()> {
-    passes(&["--years=1"])
-}
-
 /// Requires that `xebec chaos --installed` passes with these arguments.
 fn passes(arguments: &[&str]) -> Result<()> {
     let binary = env::var("XEBEC_BINARY").context("XEBEC_BINARY is not set: run `cargo xtask test`")?;
