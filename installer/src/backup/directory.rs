@@ -87,7 +87,7 @@ impl Directory {
         }
     }
 
-    /// Everything in the directory, whoever's it is.
+    /// All files in the directory, including other masters' archives.
     pub async fn paths(&self) -> Result<Vec<PathBuf>> {
         let read = |dir: &Path| match fs::read_dir(dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),

@@ -1,6 +1,6 @@
 //! Which scheduled archives of a directory or a bucket are deleted.
 //!
-//! A master keeps its newest `retain`. Nobody replaces the archives of a master that has left the cluster, and they hold all its keys.
+//! A master keeps its newest `retain`. A master that has left the cluster no longer prunes its archives, and they hold the cluster's keys.
 //! So they go once this master has `retain` later ones in the same place. Up to release 0.4 they were kept for good, and those from
 //! that time are only named.
 

@@ -106,7 +106,7 @@ pub async fn create(app: &App, request: &ResourceRequest, payload: &Payload) -> 
 }
 
 /// The token of a token Secret, if the request asks for one. Upstream's controller manager signs those itself. Xebec's has no key,
-/// so it asks here, and nobody else may: the token never expires.
+/// so it asks here, and no other client may: the token never expires.
 fn legacy_token(
     app: &App,
     request: &ResourceRequest,

@@ -16,7 +16,7 @@ use crate::machine::Machine;
 const AGENT_CHAIN: &str = "XEBEC-FORWARD";
 /// A node's TCP ports for the masters and for load balancers, which may be on any subnet.
 const TCP_PORTS: [u16; 2] = [10250, 10256];
-/// Whoever reaches this UDP port can send packets as any pod.
+/// Any host that reaches this UDP port can send packets as any pod.
 const VXLAN_PORT: u16 = 8472;
 
 pub(super) fn check(machine: &Machine) -> Result<()> {
