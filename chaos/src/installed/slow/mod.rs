@@ -2,7 +2,8 @@
 //! (`docs/testing/slow-hardware.md`).
 //!
 //! The [runner] installs the masters and applies the [conditions]. [Clients](clients) write through the virtual IP and roll a
-//! Deployment, while [observers] follow the leaders. The [verdict] is a pure function of what they have [recorded](record).
+//! Deployment, while [observers] follow the leaders and read the [statuses].
+//! The [verdict] is a pure function of what they have [recorded](record).
 
 mod clients;
 mod conditions;
@@ -10,6 +11,7 @@ mod flags;
 mod observers;
 mod record;
 mod runner;
+mod statuses;
 mod verdict;
 
 pub(crate) use flags::SlowFlags;

@@ -19,6 +19,8 @@ pub(super) struct Record {
     pub(super) writes: Vec<Write>,
     pub(super) rollouts: Vec<Rollout>,
     pub(super) roles: BTreeMap<&'static str, Role>,
+    /// For each run of `xebec status`, its findings that name anything but the slowness.
+    pub(super) statuses: Vec<Vec<String>>,
 }
 
 /// The creation of one ConfigMap, with all its attempts.

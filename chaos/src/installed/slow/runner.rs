@@ -16,6 +16,7 @@ use super::{
     conditions::Applied,
     observers,
     record::{ROLES, Record, SharedRecord, VIRTUAL_IP},
+    statuses,
     verdict::{ROLLOUT_MAX, Window, findings},
 };
 use crate::{
@@ -125,26 +126,36 @@ impl<'cluster> Run<'cluster> {
         let start = self.record.now();
         self.record.report(&format!("{} clients write", writers.len()));
 
-        let mut changes = Vec::new();
-        if flags.mid_run {
-            self.pass(time / MARGIN_DIVISOR)?;
-            changes.push(self.record.now());
-            let applied = self.apply(&flags.conditions)?;
+        let (changes, end) = thread::scope(|scope| {
+            let _stop_asking = stop.drop_guard_ref();
+            scope.spawn(|| statuses::keep_asking(self.cluster, &self.record, &stop));
+            let changes = self.pass_under_conditions(flags, time)?;
+            anyhow::Ok((changes, self.record.now()))
+        })?;
 
-            self.pass(time)?;
-            changes.push(self.record.now());
-            drop(applied);
-            self.record.report("from now on: full speed");
-            self.pass(time / MARGIN_DIVISOR)?;
-        } else {
-            self.pass(time)?;
-        }
-
-        stop.cancel();
-        let end = self.record.now();
         self.wait(REQUEST_TIMEOUT * 2, |_| writers.iter().all(|writer| writer.is_finished()))?;
         self.wait_for_loose_ends(end)?;
         Ok(Window { start, changes, end })
+    }
+
+    /// Returns when the conditions began and ended, if they did so in mid-run.
+    fn pass_under_conditions(&self, flags: &SlowFlags, time: Duration) -> Result<Vec<Duration>> {
+        if !flags.mid_run {
+            self.pass(time)?;
+            return Ok(Vec::new());
+        }
+
+        self.pass(time / MARGIN_DIVISOR)?;
+        let began = self.record.now();
+        let applied = self.apply(&flags.conditions)?;
+
+        self.pass(time)?;
+        let ended = self.record.now();
+        drop(applied);
+        self.record.report("from now on: full speed");
+
+        self.pass(time / MARGIN_DIVISOR)?;
+        Ok(vec![began, ended])
     }
 
     /// Waits for the last rollout, and for a last look at every role. The verdict notices if either is missing.

@@ -49,7 +49,7 @@ pub(super) fn findings(
     writers: Writers,
     existing: Option<&BTreeSet<String>>,
 ) -> Vec<Finding> {
-    let mut findings = vec![writes(record), durability(record, existing)];
+    let mut findings = vec![writes(record), durability(record, existing), alarms(record)];
     if writers == Writers::OnSchedule {
         findings.push(rollouts(record, window));
     }
@@ -85,6 +85,19 @@ fn durability(record: &Record, existing: Option<&BTreeSet<String>>) -> Finding {
 
     let lost = acknowledged.iter().filter(|write| !existing.contains(&write.name)).count();
     Finding::new("durability", lost == 0, format!("{lost} of {} acknowledged writes are lost", acknowledged.len()))
+}
+
+fn alarms(record: &Record) -> Finding {
+    if record.statuses.is_empty() {
+        return Finding::undecided("status", "it has not run");
+    }
+
+    let alarmed: Vec<&String> = record.statuses.iter().filter_map(|alarms| alarms.first()).collect();
+    let mut summary = format!("{} of {} runs raised a false alarm", alarmed.len(), record.statuses.len());
+    if let Some(first) = alarmed.first() {
+        summary += &format!("; the first: {first}");
+    }
+    Finding::new("status", alarmed.is_empty(), summary)
 }
 
 /// A run waits for its last rollout, so one without an end has exceeded the bound.
