@@ -77,11 +77,11 @@ pub fn repairs(finding: &str, host: Option<&str>) -> Vec<Repair> {
 }
 
 fn repair(command: &str, is_there: bool) -> Option<Repair> {
-    if INSPECTIONS.iter().any(|inspection| command.starts_with(inspection)) {
+    let words: Vec<&str> = command.split_whitespace().map(|word| word.trim_matches('\'')).collect();
+    if is_inspection(&words) {
         return None;
     }
 
-    let words: Vec<&str> = command.split_whitespace().map(|word| word.trim_matches('\'')).collect();
     let arguments = || words[1..].iter().map(|word| (*word).to_owned()).collect();
     let is_placeholder = |word: &&str| word.len() > 1 && word.chars().all(|letter| letter.is_ascii_uppercase());
 
@@ -105,6 +105,14 @@ fn repair(command: &str, is_there: bool) -> Option<Repair> {
         ["kubectl", _, ..] => Repair::Kubectl(arguments()),
         _ => return None,
     })
+}
+
+fn is_inspection(words: &[&str]) -> bool {
+    let command = match words {
+        ["kubectl", "-n", _, rest @ ..] => format!("kubectl {}", rest.join(" ")),
+        _ => words.join(" "),
+    };
+    INSPECTIONS.iter().any(|inspection| command.starts_with(inspection))
 }
 
 fn is_network_setting(setting: &str) -> bool {
@@ -134,7 +142,7 @@ mod tests {
     #[test]
     fn what_only_shows_something_or_has_a_placeholder_is_no_repair() {
         let finding = "m2 reports `NOSPACE`: run `xebec certs check`, `journalctl -u xebec-node`, `kubectl get nodes`, \
-                       `kubectl delete pod NAME`, `sysctl -w vm.swappiness=0` or ``.";
+                       `kubectl -n shop describe quota q`, `kubectl delete pod NAME`, `sysctl -w vm.swappiness=0` or ``.";
 
         assert_eq!(of(finding), []);
     }
