@@ -48,6 +48,7 @@ const EXPECTED: &str = "
     certificate-controller: update certificatesigningrequests/status
     clusterrole-aggregation-controller: patch clusterroles
     horizontal-pod-autoscaler: update replicationcontrollers/scale, update horizontalpodautoscalers/status
+    horizontal-pod-autoscaler: get apiservices
     resourcequota-controller: list resourcequotas, list configmaps, update resourcequotas/status
     disruption-controller: update poddisruptionbudgets/status
     persistent-volume-binder: update persistentvolumes, update persistentvolumes/status
@@ -122,7 +123,10 @@ fn populate_workloads(fake: &Fake) {
     let schedule = json!({ "schedule": "@yearly", "jobTemplate": { "spec": { "template": {} } } });
     put(fake, "cronjobs", "a/cron", json!({ "metadata": { "creationTimestamp": LONG_AGO }, "spec": schedule }));
     let target = json!({ "apiVersion": "v1", "kind": "ReplicationController", "name": "rc" });
-    let scaling = json!({ "spec": { "scaleTargetRef": target, "minReplicas": 2, "maxReplicas": 3 } });
+    let cpu = json!({ "name": "cpu", "target": { "type": "Utilization", "averageUtilization": 50 } });
+    let metrics = json!([{ "type": "Resource", "resource": cpu }]);
+    let scaling =
+        json!({ "spec": { "scaleTargetRef": target, "minReplicas": 2, "maxReplicas": 3, "metrics": metrics } });
     put(fake, "horizontalpodautoscalers", "a/hpa", scaling);
     put(fake, "poddisruptionbudgets", "a/pdb", json!({ "spec": { "minAvailable": 1, "selector": {} } }));
     let volume = json!({ "name": "scratch", "ephemeral": { "volumeClaimTemplate": { "spec": {} } } });

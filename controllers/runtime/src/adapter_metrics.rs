@@ -1,9 +1,10 @@
-//! Reads an autoscaler's custom and external metrics from their aggregated APIs.
+//! Reads an autoscaler's metrics from aggregated APIs: custom and external ones, and usage if a server is installed for that.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use http::Request;
 use k8s_openapi::api::autoscaling::v2::{MetricIdentifier, MetricSpec};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 use xebec_api::selector::LabelSelector;
@@ -17,6 +18,51 @@ use crate::discovery::DiscoveredResources;
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Metrics of one autoscaler that are read. Each is a request.
 const METRICS_MAX: usize = 100;
+/// Age at which the APIServices of the resource metrics API are read again.
+const API_SERVICE_FRESH: Duration = Duration::from_secs(10);
+/// The version of that API which every server has, and the later one.
+const RESOURCE_API_VERSIONS: [&str; 2] = ["v1beta1", "v1"];
+
+/// Remembers whether a server is installed for `metrics.k8s.io`. The built-in API has no APIService.
+#[derive(Default)]
+pub(crate) struct ResourceMetricsApi {
+    last: Mutex<Option<(Instant, Option<&'static str>)>>,
+}
+
+impl ResourceMetricsApi {
+    /// The version to read usage from; `None` if the kubelets are to be asked.
+    pub(crate) async fn installed_version(&self, client: &kube::Client) -> kube::Result<Option<&'static str>> {
+        let last = *self.last.lock();
+        if let Some((read_at, version)) = last
+            && read_at.elapsed() < API_SERVICE_FRESH
+        {
+            return Ok(version);
+        }
+
+        let version = find_api_service(client).await?;
+        *self.last.lock() = Some((Instant::now(), version));
+        Ok(version)
+    }
+}
+
+async fn find_api_service(client: &kube::Client) -> kube::Result<Option<&'static str>> {
+    for version in RESOURCE_API_VERSIONS {
+        let request = Request::get(format!("/apis/apiregistration.k8s.io/v1/apiservices/{version}.metrics.k8s.io"));
+        match client.request_text(request.body(Vec::new()).map_err(kube::Error::HttpError)?).await {
+            Err(error) if failure::is_not_found(&error) => {}
+            // Upstream's role lacks this permission, and that for the kubelets too. The API is right whichever server has it.
+            Err(error) if failure::is_forbidden(&error) => return Ok(Some(version)),
+            Err(error) => return Err(error),
+            Ok(_) => return Ok(Some(version)),
+        }
+    }
+    Ok(None)
+}
+
+/// Whether the metric is the CPU or memory usage of pods.
+pub(crate) fn is_usage(metric: &MetricSpec) -> bool {
+    metric.resource.is_some() || metric.container_resource.is_some()
+}
 
 pub(crate) struct AdapterMetrics<'a> {
     pub(crate) client: &'a kube::Client,
@@ -24,6 +70,8 @@ pub(crate) struct AdapterMetrics<'a> {
     pub(crate) namespace: &'a str,
     /// The selector of the target's pods.
     pub(crate) pods: &'a str,
+    /// See [`ResourceMetricsApi::installed_version`].
+    pub(crate) resource_api_version: Option<&'static str>,
 }
 
 impl AdapterMetrics<'_> {
@@ -32,14 +80,14 @@ impl AdapterMetrics<'_> {
         let deadline = Instant::now() + READ_TIMEOUT;
         let mut responses = BTreeMap::new();
         for (index, metric) in metrics.iter().enumerate() {
-            if metric.resource.is_some() || metric.container_resource.is_some() {
+            if is_usage(metric) && self.resource_api_version.is_none() {
                 continue;
             }
 
             let response = if responses.len() < METRICS_MAX {
                 timeout_at(deadline, self.read_one(metric)).await.unwrap_or_else(|elapsed| Err(elapsed.into()))
             } else {
-                Err(format!("the limit is {METRICS_MAX} custom and external metrics").into())
+                Err(format!("the limit is {METRICS_MAX} metrics from adapters").into())
             };
             responses.insert(index, response);
         }
@@ -47,6 +95,12 @@ impl AdapterMetrics<'_> {
     }
 
     async fn read_one(&self, metric: &MetricSpec) -> Result<Value, Unavailable> {
+        if is_usage(metric)
+            && let Some(version) = self.resource_api_version
+        {
+            let path = format!("pods?labelSelector={}", escape(self.pods));
+            return self.get(&format!("metrics.k8s.io/{version}"), &path).await.map_err(unavailable);
+        }
         if let Some(source) = &metric.external {
             let path = metric_path(&source.metric, "labelSelector")?;
             return self.get("external.metrics.k8s.io/v1beta1", &path).await.map_err(unavailable);

@@ -20,7 +20,12 @@ use xebec_controllers_core::{
 };
 
 use crate::{
-    discovery::Discovery, garbage::GraphBuilder, informers::Informers, metrics::Metrics, pod_metrics::PodMetricsClient,
+    adapter_metrics::ResourceMetricsApi,
+    discovery::Discovery,
+    garbage::GraphBuilder,
+    informers::Informers,
+    metrics::Metrics,
+    pod_metrics::{PodMetricsClient, Round},
 };
 
 /// What every controller may read.
@@ -28,7 +33,8 @@ pub(crate) struct Context {
     pub(crate) informers: Arc<Informers>,
     pub(crate) garbage: Arc<GraphBuilder>,
     pub(crate) discovery: Arc<Discovery>,
-    pub(crate) pod_metrics: PodMetricsClient,
+    pub(crate) pod_metrics: Arc<PodMetricsClient>,
+    pub(crate) resource_metrics_api: ResourceMetricsApi,
     pub(crate) metrics: Metrics,
     pub(crate) term: Mutex<Term>,
     pub(crate) settings: Settings,
@@ -40,7 +46,8 @@ impl Context {
             informers,
             garbage: Arc::default(),
             discovery: Arc::default(),
-            pod_metrics: PodMetricsClient::default(),
+            pod_metrics: Arc::default(),
+            resource_metrics_api: ResourceMetricsApi::default(),
             metrics: Metrics::default(),
             term: Mutex::new(Term::starting_now()),
             settings,
@@ -54,6 +61,8 @@ pub(crate) struct Term {
     /// The same by the wall clock, in the whole seconds of an object's times.
     pub(crate) elected: Timestamp,
     pub(crate) scale_history: HashMap<ObjectKey, ScaleHistory>,
+    /// For each autoscaler that waits for its pods' usage.
+    pub(crate) usage_rounds: HashMap<ObjectKey, Round>,
     pub(crate) evictions: EvictionLimiter,
     /// The zone states, and when they were computed.
     pub(crate) zones: Option<(Instant, ZoneStates)>,
@@ -103,6 +112,7 @@ impl Term {
             started: Instant::now(),
             elected: meta::wire_time(Timestamp::now()).0,
             scale_history: HashMap::new(),
+            usage_rounds: HashMap::new(),
             evictions: EvictionLimiter::default(),
             zones: None,
             without_node: HashMap::new(),

@@ -39,6 +39,8 @@ const PANIC_RETRY_MIN: Duration = Duration::from_secs(1);
 
 /// A reconcile that needs live reads.
 pub(crate) type Observing<'a> = BoxFuture<'a, Result<Vec<Action>, kube::Error>>;
+/// The same, with `None` for a decision that is put off.
+pub(crate) type Deferring<'a> = BoxFuture<'a, Result<Option<Vec<Action>>, kube::Error>>;
 
 /// What a controller decides on.
 pub(crate) enum Decide {
@@ -48,6 +50,9 @@ pub(crate) enum Decide {
     Live(for<'a> fn(&'a Context, &'a Executor, &'a ObjectKey) -> Observing<'a>),
     /// As `Live`, and why the previous attempt failed.
     LiveWithFailure(for<'a> fn(&'a Context, &'a Executor, &'a ObjectKey, Option<Failure>) -> Observing<'a>),
+    /// As `LiveWithFailure`, but it may leave a slow read to a task, which must enqueue the key. That frees the worker, and
+    /// counts neither as a success nor as a failure.
+    Deferrable(for<'a> fn(&'a Context, &'a Executor, &'a ObjectKey, Option<Failure>) -> Deferring<'a>),
 }
 
 /// One controller: its informers, event handlers and reconcile function.
@@ -175,6 +180,7 @@ impl ControllerLoop {
 
             match outcome {
                 Ok(Ok(wake)) => self.queue.succeeded(key, wake),
+                Ok(Err(Error::Deferred)) => {}
                 Err(panic) => {
                     let object = self.object(&key);
                     self.queue.failed_for_at_least(key, PANIC_RETRY_MIN);
@@ -210,6 +216,28 @@ impl ControllerLoop {
             && timeout(CATCH_UP_MAX, informers.catch_up_past(writes)).await.is_ok()
     }
 
+    async fn decide(&self, executor: &Executor, key: &ObjectKey) -> Result<Vec<Action>, Error> {
+        let failure = self.state.lock().failures.remove(key);
+        let decided = match self.controller.decide {
+            Decide::Cached(decide) => Ok(decide(&self.context, key, failure)),
+            Decide::Live(decide) => decide(&self.context, executor, key).await,
+            Decide::LiveWithFailure(decide) => decide(&self.context, executor, key, failure).await,
+            Decide::Deferrable(decide) => {
+                let Some(decided) = decide(&self.context, executor, key, failure.clone()).await.transpose() else {
+                    self.state.lock().failures.extend(failure.map(|failure| (key.clone(), failure)));
+                    return Err(Error::Deferred);
+                };
+                decided
+            }
+        };
+
+        decided.map_err(|source| Error::Request {
+            action: "observe".to_owned(),
+            failure: None,
+            source: Box::new(source),
+        })
+    }
+
     async fn attempt(
         &self,
         executor: &Executor,
@@ -226,17 +254,7 @@ impl ControllerLoop {
             return Err(Error::Behind);
         }
 
-        let failure = self.state.lock().failures.remove(key);
-        let decided = match self.controller.decide {
-            Decide::Cached(decide) => Ok(decide(&self.context, key, failure)),
-            Decide::Live(decide) => decide(&self.context, executor, key).await,
-            Decide::LiveWithFailure(decide) => decide(&self.context, executor, key, failure).await,
-        };
-        let mut actions = decided.map_err(|source| Error::Request {
-            action: "observe".to_owned(),
-            failure: None,
-            source: Box::new(source),
-        })?;
+        let mut actions = self.decide(executor, key).await?;
         if let Some(sync) = sync {
             sync.decided(&actions);
         }

@@ -55,6 +55,9 @@ pub(crate) enum Error {
     /// The caches do not show our own writes yet.
     #[error("the informer caches do not show this controller's last writes yet")]
     Behind,
+    /// The reconcile needs work that runs in the background, and that enqueues its key when it ends.
+    #[error("the reconcile waits for work in the background")]
+    Deferred,
     /// A request could not be built, because a name is not valid in a URL.
     #[error("{action}: {source}")]
     Malformed { action: String, source: http::Error },

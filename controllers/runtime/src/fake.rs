@@ -23,6 +23,11 @@ pub(crate) const REFUSED: &str = "a-refused";
 /// An object with this name outlives its deletion, as with a finalizer.
 pub(crate) const HELD: &str = "held";
 
+/// The objects that an installed metrics API lists.
+pub(crate) const POD_METRICS: &str = "podmetrics";
+/// The kubelets' stats summaries, each under its node's name. A kubelet without one never responds.
+pub(crate) const SUMMARIES: &str = "summaries";
+
 type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
 type Id = (String, String, String);
 
@@ -215,7 +220,9 @@ impl Fake {
         let id = |name: &str| (plural.to_owned(), namespace.to_owned(), name.to_owned());
         match (parts.method, name) {
             (Method::GET, None) if query.contains("watch=") => self.watch(plural, query),
+            (Method::GET, None) if group == "metrics.k8s.io" => self.list(POD_METRICS, namespace),
             (Method::GET, None) => self.list(plural, namespace),
+            (Method::GET, Some(name)) if resource == "nodes/proxy" => self.summary(name).await,
             (Method::POST, None) if plural == "subjectaccessreviews" => {
                 reply(&json!({ "status": { "allowed": true } }))
             }
@@ -258,6 +265,13 @@ impl Fake {
             }
             _ => failure(405, "MethodNotAllowed"),
         }
+    }
+
+    async fn summary(&self, node: &str) -> Answer {
+        let id = (SUMMARIES.to_owned(), String::new(), node.to_owned());
+        let summary = self.state.lock().objects.get(&id).cloned();
+        let Some(summary) = summary else { return std::future::pending().await };
+        reply(&summary)
     }
 
     fn list(&self, plural: &str, namespace: &str) -> Answer {

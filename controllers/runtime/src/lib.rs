@@ -9,6 +9,8 @@ mod accounts;
 #[cfg(test)]
 mod accounts_tests;
 mod adapter_metrics;
+#[cfg(test)]
+mod autoscaler_tests;
 pub mod cloud_manager;
 mod context;
 mod controllers;

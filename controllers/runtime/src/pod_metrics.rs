@@ -1,23 +1,59 @@
+//! Container usage from the kubelets, collected apart from the reconciles.
+//!
+//! An autoscaler starts a round over the nodes of its pods, and is enqueued when that ends. So no worker waits for a kubelet.
+//! Kubelets that have timed out share a few places of their own, so that they do not hold up the requests to the others.
+
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use futures::future::join_all;
 use http::Request;
 use jiff::Timestamp;
 use serde::Deserialize;
-use tokio::sync::Mutex;
-use tokio::time::Instant;
+use tokio::{
+    sync::{Mutex, Semaphore, oneshot},
+    time::{Instant, timeout, timeout_at},
+};
+use xebec_client::ObjectKey;
 use xebec_controllers_core::autoscaler::Usage;
+
+use crate::work_queue::WorkQueue;
 
 /// Age at which a node's metrics are fetched again: below an autoscaler's period, and long enough for several to share them.
 const FRESH: Duration = Duration::from_secs(10);
 /// Timeout of a request to a kubelet; after it, the node's pods have no metrics.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// Longest round, with the waits for a place. The pods of nodes that it has not reached have no metrics.
+const ROUND_MAX: Duration = Duration::from_secs(10);
 /// Age at which an unused node's entry is dropped.
 const REMEMBERED_MAX: Duration = Duration::from_secs(300);
+/// Requests in flight to kubelets whose last request did not time out.
+const RESPONSIVE_REQUESTS_MAX: usize = 128;
+/// Requests in flight to the others.
+const SILENT_REQUESTS_MAX: usize = 16;
 
-/// Container usage, from the kubelets.
-#[derive(Default)]
+/// The UIDs of pods, by their nodes.
+pub(crate) type PodsByNode = BTreeMap<String, Vec<String>>;
+pub(crate) type PodUsage = Of<Usage>;
+/// The result of a round, once that has ended.
+pub(crate) type Round = oneshot::Receiver<PodUsage>;
+
+/// Asks the kubelets, and remembers their responses.
 pub(crate) struct PodMetricsClient {
     nodes: parking_lot::Mutex<BTreeMap<String, Known>>,
+    queue: parking_lot::Mutex<Option<WorkQueue>>,
+    responsive_requests: Semaphore,
+    silent_requests: Semaphore,
+}
+
+impl Default for PodMetricsClient {
+    fn default() -> Self {
+        Self {
+            nodes: parking_lot::Mutex::default(),
+            queue: parking_lot::Mutex::default(),
+            responsive_requests: Semaphore::new(RESPONSIVE_REQUESTS_MAX),
+            silent_requests: Semaphore::new(SILENT_REQUESTS_MAX),
+        }
+    }
 }
 
 /// When a node's metrics were last needed, and its kubelet's response.
@@ -29,6 +65,8 @@ type Of<T> = BTreeMap<String, BTreeMap<String, T>>;
 #[derive(Default)]
 struct NodeSample {
     asked: Option<Instant>,
+    /// Whether the last request timed out.
+    is_silent: bool,
     /// Processor time used in all, and when that was.
     totals: Of<(Timestamp, u64)>,
     usage: Of<Usage>,
@@ -77,29 +115,78 @@ struct Memory {
 }
 
 impl PodMetricsClient {
-    /// The usage of a node's containers; none while its kubelet is unreachable.
-    pub(crate) async fn read(&self, client: &kube::Client, node: &str) -> Of<Usage> {
-        let reading = {
+    /// Sends the autoscaler of every round that ends to `queue` from now on.
+    pub(crate) fn wake(&self, queue: &WorkQueue) {
+        *self.queue.lock() = Some(queue.clone());
+    }
+
+    /// Starts to collect the usage of an autoscaler's pods.
+    pub(crate) fn start_round(
+        self: &Arc<Self>,
+        client: &kube::Client,
+        autoscaler: &ObjectKey,
+        pods: PodsByNode,
+    ) -> Round {
+        self.nodes.lock().retain(|_, (wanted, _)| wanted.elapsed() < REMEMBERED_MAX);
+
+        let (sender, round) = oneshot::channel();
+        tokio::spawn(Arc::clone(self).run_round(client.clone(), autoscaler.clone(), pods, sender));
+        round
+    }
+
+    async fn run_round(
+        self: Arc<Self>,
+        client: kube::Client,
+        autoscaler: ObjectKey,
+        pods: PodsByNode,
+        sender: oneshot::Sender<PodUsage>,
+    ) {
+        let deadline = Instant::now() + ROUND_MAX;
+        let mut reads = Vec::new();
+        for (node, uids) in &pods {
+            reads.push(timeout_at(deadline, self.read(&client, node, uids)));
+        }
+
+        let mut usage = PodUsage::new();
+        for of_node in join_all(reads).await {
+            usage.extend(of_node.unwrap_or_default());
+        }
+
+        let queue = self.queue.lock().clone();
+        if sender.send(usage).is_ok()
+            && let Some(queue) = queue
+        {
+            queue.add(autoscaler);
+        }
+    }
+
+    /// The usage of these pods of a node; none while its kubelet is unreachable.
+    async fn read(&self, client: &kube::Client, node: &str, uids: &[String]) -> PodUsage {
+        let sample = {
             let mut nodes = self.nodes.lock();
-            nodes.retain(|_, (wanted, _)| wanted.elapsed() < REMEMBERED_MAX);
-            let (wanted, reading) = nodes.entry(node.to_owned()).or_insert_with(|| (Instant::now(), Arc::default()));
+            let (wanted, sample) = nodes.entry(node.to_owned()).or_insert_with(|| (Instant::now(), Arc::default()));
             *wanted = Instant::now();
-            Arc::clone(reading)
+            Arc::clone(sample)
         };
 
-        let mut reading = reading.lock().await;
-        if reading.asked.is_none_or(|asked| asked.elapsed() >= FRESH) {
-            match tokio::time::timeout(ANSWER_MAX, ask(client, node)).await {
-                Ok(Ok(summary)) => reading.take(summary),
+        let mut sample = sample.lock().await;
+        if sample.asked.is_none_or(|asked| asked.elapsed() >= FRESH) {
+            let requests = if sample.is_silent { &self.silent_requests } else { &self.responsive_requests };
+            let _permit = requests.acquire().await;
+
+            let response = timeout(ANSWER_MAX, ask(client, node)).await;
+            sample.is_silent = response.is_err();
+            sample.asked = Some(Instant::now());
+            match response {
+                Ok(Ok(summary)) => sample.take(summary),
                 Ok(Err(error)) => {
                     tracing::debug!(node, %error, "failed to read the kubelet's stats summary");
-                    reading.usage.clear();
+                    sample.usage.clear();
                 }
-                Err(_) => reading.usage.clear(),
+                Err(_) => sample.usage.clear(),
             }
-            reading.asked = Some(Instant::now());
         }
-        reading.usage.clone()
+        uids.iter().filter_map(|uid| Some((uid.clone(), sample.usage.get(uid)?.clone()))).collect()
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) fn recommend(
         (None, None) => ("utilization", "resource utilization (percentage of request)"),
         (None, Some(_)) => ("utilization", "container resource utilization (percentage of request)"),
     };
-    let found = ratio::sample(observed, resource, container)
+    let found = ratio::sample(observed, response, resource, container)
         .and_then(|sample| ratio::replicas(&sample, target, current, &ratio::tolerated(&observed.autoscaler)))
         .map_err(|Unavailable(why)| format!("failed to get {resource} {measure}: {why}"))?;
 

@@ -1,14 +1,14 @@
 //! HorizontalPodAutoscalers: replica counts from resource usage (upstream `pkg/controller/podautoscaler`).
 //!
-//! What pods use comes from the kubelets. Metrics of other kinds come from an adapter.
+//! What pods use comes from the server that is installed for `metrics.k8s.io`, or else from the kubelets. Metrics of other
+//! kinds come from an adapter.
 //!
 //! Usage cannot be watched, so a reconcile runs every `PERIOD`. It reads the target's scale, moves a replica count
 //! outside the bounds to the nearest bound, or else takes the highest recommendation of all metrics and limits it by
 //! `behavior`. Then it writes the scale, and the status last.
 //!
 //! - A target with zero replicas is scaled only if this autoscaler took it there, as the condition `ScaledToZero` records
-//!   (KEP-2021): scaling to zero by hand is how users pause autoscaling. Unlike upstream, an autoscaler whose `minReplicas`
-//!   has never been zero does not get that condition.
+//!   (KEP-2021): scaling to zero by hand is how users pause autoscaling.
 //! - An unavailable metric prevents scaling down but not up, since it might have asked for more replicas.
 //! - Autoscalers that share pods do not scale by metrics, since they would undo each other's work.
 //! - The caller must pass the returned `ScaleHistory` to the next reconcile: the limits of `behavior` depend on it.
@@ -17,6 +17,7 @@ mod adapter;
 mod behavior;
 mod metrics;
 mod ratio;
+mod usage;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -39,7 +40,7 @@ use crate::{
 };
 pub use adapter::Unavailable;
 pub use behavior::ScaleHistory;
-pub use ratio::Usage;
+pub use usage::Usage;
 
 /// Time between two looks (upstream's `--horizontal-pod-autoscaler-sync-period`): what pods use cannot be watched.
 const PERIOD: Duration = Duration::from_secs(15);
@@ -68,7 +69,7 @@ pub struct Observed {
     pub usage: BTreeMap<String, BTreeMap<String, Usage>>,
     /// What was recommended and done lately.
     pub past: ScaleHistory,
-    /// The adapters' responses, by the position in `spec.metrics`.
+    /// The adapters' responses, by the position in `spec.metrics`. For a resource metric, one takes the place of `usage`.
     pub metrics: BTreeMap<usize, Result<Value, Unavailable>>,
     /// The names of other autoscalers of the same pods. They would undo each other's work, so none scales.
     pub rivals: Vec<String>,

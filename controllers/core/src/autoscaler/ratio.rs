@@ -7,13 +7,14 @@ use k8s_openapi::api::{
     autoscaling::v2::{HPAScalingRules, HorizontalPodAutoscaler, MetricTarget},
     core::v1::{Container, ResourceRequirements},
 };
+use serde_json::Value;
 use xebec_api::{
     Quantity,
     typed::enums::{ConditionStatus, PodConditionType, PodPhase, is_sidecar},
 };
 use xebec_cached_pod::CachedPod;
 
-use super::{Observed, Unavailable};
+use super::{Observed, Unavailable, usage};
 use crate::meta;
 
 /// Fraction by which usage may differ from the target without scaling, unless `behavior` sets a `tolerance`.
@@ -22,17 +23,6 @@ const TOLERANCE: f64 = 0.1;
 const CPU_SETTLES_SECONDS: i64 = 300;
 /// A pod that has been unready since this soon after its start was never ready (`...-initial-readiness-delay`).
 const READINESS_DELAY_SECONDS: i64 = 30;
-/// The time over which CPU usage is measured: between two reconciles.
-const SAMPLE_SECONDS: i64 = super::PERIOD.as_secs() as i64;
-
-/// What a container uses.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Usage {
-    /// Thousandths of a processor; unknown until it was measured twice.
-    pub cpu_milli: Option<f64>,
-    /// Bytes of memory.
-    pub memory_bytes: f64,
-}
 
 /// Use and requests of one resource, in thousandths.
 #[derive(Debug, Default)]
@@ -47,11 +37,15 @@ pub(super) struct Sample {
     missing_request: Option<Unavailable>,
 }
 
-pub(super) fn sample(observed: &Observed, resource: &str, container: Option<&str>) -> Result<Sample, Unavailable> {
-    if !observed.pods.iter().any(|pod| observed.usage.contains_key(meta::uid(&**pod))) {
-        let why = "no metrics returned from resource metrics API";
-        return Err(format!("unable to get metrics for resource {resource}: {why}").into());
-    }
+/// `response` is that of the server which is installed for `metrics.k8s.io`, if there is one.
+pub(super) fn sample(
+    observed: &Observed,
+    response: Option<&Result<Value, Unavailable>>,
+    resource: &str,
+    container: Option<&str>,
+) -> Result<Sample, Unavailable> {
+    let readings = usage::readings(observed, response, resource, container)
+        .map_err(|Unavailable(why)| format!("unable to get metrics for resource {resource}: {why}"))?;
 
     let mut sample = Sample::default();
     for pod in counted_pods(observed) {
@@ -65,12 +59,12 @@ pub(super) fn sample(observed: &Observed, resource: &str, container: Option<&str
             }
         }
 
-        match observed.usage.get(meta::uid(pod)).and_then(|containers| used(containers, resource, container)) {
+        match readings.get(meta::name(pod)) {
             _ if pod.status.phase == Some(PodPhase::Pending) => sample.starting.push(name),
             None => sample.missing.push(name),
-            Some(_) if is_starting(pod, resource, observed.now) => sample.starting.push(name),
-            Some(used) => {
-                sample.ready.insert(name, used);
+            Some(reading) if is_starting(pod, resource, reading.since, observed.now) => sample.starting.push(name),
+            Some(reading) => {
+                sample.ready.insert(name, reading.milli);
             }
         }
     }
@@ -100,7 +94,7 @@ fn counted_pods(observed: &Observed) -> impl Iterator<Item = &CachedPod> {
 }
 
 /// Whether the pod's usage may be that of its start.
-fn is_starting(pod: &CachedPod, resource: &str, now: Timestamp) -> bool {
+fn is_starting(pod: &CachedPod, resource: &str, measured_since: Timestamp, now: Timestamp) -> bool {
     if resource != "cpu" {
         return false;
     }
@@ -111,21 +105,9 @@ fn is_starting(pod: &CachedPod, resource: &str, now: Timestamp) -> bool {
     let changed = ready.last_transition_time.unwrap_or(Timestamp::UNIX_EPOCH);
     let is_unready = ready.status == Some(ConditionStatus::False);
     if meta::after_seconds(started, CPU_SETTLES_SECONDS) > now {
-        is_unready || meta::after_seconds(changed, SAMPLE_SECONDS) > now
+        is_unready || changed > measured_since
     } else {
         is_unready && meta::after_seconds(started, READINESS_DELAY_SECONDS) > changed
-    }
-}
-
-fn used(containers: &BTreeMap<String, Usage>, resource: &str, container: Option<&str>) -> Option<f64> {
-    let of = |usage: &Usage| match resource {
-        "cpu" => usage.cpu_milli.map(f64::ceil),
-        "memory" => Some(usage.memory_bytes * 1000.0),
-        _ => None,
-    };
-    match container {
-        Some(name) => of(containers.get(name)?),
-        None => containers.values().map(of).sum(),
     }
 }
 

@@ -355,3 +355,41 @@ fn an_autoscaler_of_1_35_gets_neither_the_condition_nor_an_observed_generation()
     assert_eq!((replicas, reason(&status, "ScaledToZero")), (Some(2), ""));
     assert!(status["observedGeneration"].is_null());
 }
+
+/// Two pods that became ready a minute ago, whose kubelets report no load, and an installed server's `response` for their CPU.
+fn with_installed_api(response: Result<Value, Unavailable>) -> Observed {
+    let mut observed = observed(json!({}), &[Some(0.0); 2]);
+    for pod in &mut observed.pods {
+        let ready = json!({"type": "Ready", "status": "True", "lastTransitionTime": at(-60).to_string()});
+        let status = json!({"phase": "Running", "startTime": at(-70).to_string(), "conditions": [ready]});
+        let status: k8s_openapi::api::core::v1::PodStatus = serde_json::from_value(status).unwrap();
+        Arc::make_mut(pod).status = (&status).into();
+    }
+    observed.metrics = [(0, response)].into();
+    observed
+}
+
+fn pod_metrics(window: &str, containers: &Value) -> Value {
+    let item = |name: &str| json!({"metadata": {"name": name}, "timestamp": at(0).to_string(), "window": window, "containers": containers});
+    json!({"items": [item("web-0"), item("web-1")]})
+}
+
+#[test]
+fn an_installed_metrics_api_takes_the_place_of_the_kubelets() {
+    let busy = json!([{"name": "c", "usage": {"cpu": "200000000n"}}]);
+    assert_eq!(scaled_to(&with_installed_api(Ok(pod_metrics("30s", &busy)))), Some(4));
+
+    let partly_known = json!([{"name": "c", "usage": {"cpu": "1m"}}, {"name": "d", "usage": {"memory": "1Mi"}}]);
+    for (response, expected) in [
+        (Err(Unavailable::from("down")), "unable to fetch metrics from resource metrics API: down"),
+        (Ok(json!({"items": []})), "no metrics returned from resource metrics API"),
+        (Ok(pod_metrics("30s", &partly_known)), "did not receive metrics"),
+        (Ok(pod_metrics("30s", &json!([]))), "did not receive metrics"),
+        // This window includes the pods' start.
+        (Ok(pod_metrics("5m0s", &busy)), "did not receive metrics"),
+    ] {
+        let (replicas, status) = outcome(&with_installed_api(response));
+        assert_eq!((replicas, reason(&status, "ScalingActive")), (None, "FailedGetResourceMetric"));
+        assert!(status.to_string().contains(expected), "{status}");
+    }
+}

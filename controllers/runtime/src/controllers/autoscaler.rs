@@ -1,37 +1,40 @@
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+//! HorizontalPodAutoscalers.
+//!
+//! A look that needs the kubelets takes two reconciles: the first starts a [round](crate::pod_metrics), and the second decides.
 
-use futures::{FutureExt, StreamExt, stream};
+use std::{collections::BTreeMap, sync::Arc};
+
+use futures::FutureExt;
 use http::Request;
 use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::{CrossVersionObjectReference, HorizontalPodAutoscaler};
 use serde_json::{Value, json};
+use tokio::sync::oneshot::error::TryRecvError;
 use xebec_api::selector::{LabelSelector, Operator};
+use xebec_cached_pod::CachedPod;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
     Action, Failure, Target,
     autoscaler::{self, Scale},
-    meta,
+    meta, node,
 };
 
 use super::synced;
 use crate::{
-    adapter_metrics::AdapterMetrics,
+    adapter_metrics::{AdapterMetrics, is_usage},
     context::Context,
     engine::{Controller, Decide},
     execute::Executor,
+    pod_metrics::PodsByNode,
 };
-
-/// Concurrent requests to kubelets.
-const KUBELETS_AT_ONCE_MAX: usize = 16;
 
 /// Scales the targets of HorizontalPodAutoscalers by their metrics.
 pub(crate) static AUTOSCALER: Controller = Controller {
     name: "horizontal-pod-autoscaler-controller",
-    synced: synced!(autoscalers, pods),
+    synced: synced!(autoscalers, pods, nodes),
     wake: |context, queue| {
+        context.pod_metrics.wake(queue);
+
         let queue = queue.clone();
         // A change of its own status does not enqueue it.
         context.informers.autoscalers.on_change(move |change| {
@@ -43,7 +46,7 @@ pub(crate) static AUTOSCALER: Controller = Controller {
         });
     },
     keys: |context| context.informers.autoscalers.keys(),
-    decide: Decide::LiveWithFailure(|context, executor, key, failure| look(context, executor, key, failure).boxed()),
+    decide: Decide::Deferrable(|context, executor, key, failure| look(context, executor, key, failure).boxed()),
     concurrent: true,
 };
 
@@ -52,33 +55,45 @@ async fn look(
     executor: &Executor,
     key: &ObjectKey,
     failure: Option<Failure>,
-) -> Result<Vec<Action>, kube::Error> {
+) -> Result<Option<Vec<Action>>, kube::Error> {
+    let round = context.term.lock().usage_rounds.remove(key);
     let Some(autoscaler) = context.informers.autoscalers.get(key) else {
         context.term.lock().scale_history.remove(key);
-        return Ok(Vec::new());
+        return Ok(Some(Vec::new()));
     };
+
+    let mut usage = None;
+    if let Some(mut round) = round {
+        match round.try_recv() {
+            Ok(collected) => usage = Some(collected),
+            Err(TryRecvError::Closed) => {}
+            Err(TryRecvError::Empty) => {
+                context.term.lock().usage_rounds.insert(key.clone(), round);
+                return Ok(None);
+            }
+        }
+    }
+
+    let needs_usage = autoscaler.spec.iter().flat_map(|spec| spec.metrics.iter().flatten()).any(is_usage);
+    let resource_api_version =
+        if needs_usage { context.resource_metrics_api.installed_version(&executor.client).await? } else { None };
+    let needs_round = needs_usage && resource_api_version.is_none() && usage.is_none();
+
+    // With the last known selector, the two reconciles read the scale only once.
+    let mut past = context.term.lock().scale_history.get(key).cloned().unwrap_or_default();
+    if needs_round && start_round(context, executor, key, &selected_pods(context, key, past.selector())) {
+        return Ok(None);
+    }
 
     let reference = autoscaler.spec.as_ref().map(|spec| spec.scale_target_ref.clone()).unwrap_or_default();
     let scale = scale(context, executor, &key.namespace, &reference).await?;
-
     let selector = scale.as_ref().ok().and_then(|scale| scale.body["status"]["selector"].as_str());
-    let selector = selector.and_then(|text| LabelSelector::parse(text).ok()).filter(|selector| !selector.is_empty());
-    let mut pods = match &selector {
-        Some(selector) => context.informers.pods_with(&key.namespace, Some(&exact_labels(selector))),
-        None => Vec::new(),
-    };
-    pods.retain(|pod| {
-        let labels = serde_json::to_value(&pod.metadata.labels).unwrap_or_default();
-        selector.as_ref().is_some_and(|selector| selector.matches(labels.as_object()))
-    });
+    let selector = selector.and_then(|text| LabelSelector::parse(text).ok());
+    let pods = selected_pods(context, key, selector.as_ref());
+    if needs_round && start_round(context, executor, key, &pods) {
+        return Ok(None);
+    }
 
-    let nodes: BTreeSet<String> =
-        pods.iter().map(|pod| pod.node_name.clone()).filter(|node| !node.is_empty()).collect();
-    let readings =
-        stream::iter(nodes).map(|node| async move { context.pod_metrics.read(&executor.client, &node).await });
-    let usage: BTreeMap<_, _> = readings.buffer_unordered(KUBELETS_AT_ONCE_MAX).concat().await;
-
-    let mut past = context.term.lock().scale_history.get(key).cloned().unwrap_or_default();
     let replicas = scale.as_ref().ok().and_then(|scale| i32::try_from(scale.body["spec"]["replicas"].as_i64()?).ok());
     if let Some(replicas) = replicas
         && past == autoscaler::ScaleHistory::default()
@@ -90,18 +105,47 @@ async fn look(
         autoscaler,
         scale,
         pods,
-        usage,
+        usage: usage.unwrap_or_default(),
         past,
         metrics: BTreeMap::new(),
         rivals: Vec::new(),
         failure,
         now: Timestamp::now(),
     };
-    look_up(context, executor, key, &mut observed).await?;
+    look_up(context, executor, key, resource_api_version, &mut observed).await?;
 
     let (actions, past) = autoscaler::reconcile(&observed);
     context.term.lock().scale_history.insert(key.clone(), past);
-    Ok(actions)
+    Ok(Some(actions))
+}
+
+fn selected_pods(context: &Context, key: &ObjectKey, selector: Option<&LabelSelector>) -> Vec<Arc<CachedPod>> {
+    let Some(selector) = selector.filter(|selector| !selector.is_empty()) else { return Vec::new() };
+
+    let mut pods = context.informers.pods_with(&key.namespace, Some(&exact_labels(selector)));
+    pods.retain(|pod| {
+        let labels = serde_json::to_value(&pod.metadata.labels).unwrap_or_default();
+        selector.matches(labels.as_object())
+    });
+    pods
+}
+
+/// Returns whether there is a kubelet to ask. That of a node which is not ready would most likely not respond.
+fn start_round(context: &Context, executor: &Executor, key: &ObjectKey, pods: &[Arc<CachedPod>]) -> bool {
+    let mut by_node = PodsByNode::new();
+    for pod in pods.iter().filter(|pod| pod.is_bound()) {
+        by_node.entry(pod.node_name.clone()).or_default().push(meta::uid(&**pod).to_owned());
+    }
+
+    let nodes = &context.informers.nodes;
+    by_node.retain(|name, _| nodes.get(&ObjectKey::cluster(name.as_str())).is_some_and(|found| node::is_ready(&found)));
+    if by_node.is_empty() {
+        return false;
+    }
+
+    let round = context.pod_metrics.start_round(&executor.client, key, by_node);
+    context.term.lock().usage_rounds.insert(key.clone(), round);
+    true
 }
 
 /// Adds the rival autoscalers, and the metrics of adapters.
@@ -109,6 +153,7 @@ async fn look_up(
     context: &Context,
     executor: &Executor,
     key: &ObjectKey,
+    resource_api_version: Option<&'static str>,
     observed: &mut autoscaler::Observed,
 ) -> Result<(), kube::Error> {
     let (Some(spec), Ok(scale)) = (&observed.autoscaler.spec, &observed.scale) else { return Ok(()) };
@@ -130,7 +175,13 @@ async fn look_up(
     }
 
     let pods = scale.body["status"]["selector"].as_str().unwrap_or_default();
-    let adapters = AdapterMetrics { client: &executor.client, catalog: &catalog, namespace: &key.namespace, pods };
+    let adapters = AdapterMetrics {
+        client: &executor.client,
+        catalog: &catalog,
+        namespace: &key.namespace,
+        pods,
+        resource_api_version,
+    };
     observed.metrics = adapters.read(spec.metrics.as_deref().unwrap_or_default()).await;
     Ok(())
 }
