@@ -44,7 +44,11 @@ pub async fn read(client: &kube::Client) -> kube::Result<Option<Published>> {
 
 /// The gates whose state one component knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct FeatureGates(BTreeMap<String, bool>);
+pub struct FeatureGates {
+    gates: BTreeMap<String, bool>,
+    /// `Y` of the published version `1.Y`.
+    minor: Option<u32>,
+}
 
 impl FeatureGates {
     /// A component's own `NAME=false` always holds, and its `NAME=true` only where the API server says nothing.
@@ -53,12 +57,19 @@ impl FeatureGates {
         for (name, is_on) in GateList::last_values(&flags.feature_gates) {
             *gates.entry(name.to_owned()).or_insert(true) &= is_on;
         }
-        Self(gates)
+
+        let minor = published.and_then(|published| published.version.strip_prefix("1.")?.parse().ok());
+        Self { gates, minor }
+    }
+
+    /// Whether the cluster is known to be at Kubernetes `1.minor` or later, for a rule that changes without a gate.
+    pub fn is_at_least(&self, minor: u32) -> bool {
+        self.minor.is_some_and(|published| published >= minor)
     }
 
     /// `None` if it is unknown.
     pub fn state(&self, gate: &str) -> Option<bool> {
-        self.0.get(gate).copied()
+        self.gates.get(gate).copied()
     }
 
     /// Whether the gate is known to be on.
@@ -75,6 +86,15 @@ impl FeatureGates {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_version_counts_only_if_it_is_published() {
+        for (version, expected) in [(None, false), (Some("1.36"), false), (Some("1.37"), true), (Some("1.40"), true)] {
+            let published = version.map(|version| Published { version: version.into(), gates: BTreeMap::new() });
+            let gates = FeatureGates::new(published.as_ref(), &FeatureFlags::default());
+            assert_eq!(gates.is_at_least(37), expected, "{version:?}");
+        }
+    }
 
     #[test]
     fn a_flag_turns_a_gate_off_but_never_on_against_the_api_server() {

@@ -136,6 +136,7 @@ fn stateful_set(spec: Value, pods: &[Value]) -> Vec<Action> {
         pods: pods.iter().cloned().map(parse).collect(),
         volume_claims: Vec::new(),
         revisions: Vec::new(),
+        has_default_budget: false,
         failure: None,
         now: NOW.parse().unwrap(),
     })
@@ -168,7 +169,7 @@ fn a_stateful_set_replaces_up_to_max_unavailable_pods() {
     assert!(rolled("OrderedReady", json!(2), &[0]).is_empty());
     assert_eq!(rolled("Parallel", json!(2), &[0]), ["s-0", "s-4"]);
     assert_eq!(rolled("Parallel", json!(2), &[0, 1, 2]), ["s-2", "s-1", "s-0"], "a broken revision can be replaced");
-    assert_eq!(rolled("Parallel", Value::Null, &[0]), ["s-4"]);
+    assert_eq!(rolled("Parallel", Value::Null, &[0]), ["s-4"], "before Kubernetes 1.37");
 }
 
 #[test]
@@ -215,6 +216,7 @@ fn a_pod_that_the_rollout_has_not_reached_returns_at_its_revision() {
             pods: present.map(|name| parse(old_pod(name, "n1"))).into(),
             volume_claims: Vec::new(),
             revisions: vec![parse(json!({ "metadata": { "name": "old" }, "data": { "spec": { "template": {} } } }))],
+            has_default_budget: false,
             failure: None,
             now: NOW.parse().unwrap(),
         });

@@ -57,6 +57,8 @@ pub struct Observed {
     pub volume_claims: Vec<Arc<PersistentVolumeClaim>>,
     /// ControllerRevisions of its namespace that it controls or that have no controller.
     pub revisions: Vec<Arc<ControllerRevision>>,
+    /// Whether an absent `maxUnavailable` counts as 1, as it does from Kubernetes 1.37.
+    pub has_default_budget: bool,
     /// Why the last attempt failed.
     pub failure: Option<Failure>,
     /// The current time; the core reads no clock.
@@ -313,15 +315,17 @@ impl Plan<'_> {
         let is_due =
             |&(ordinal, pod): &(&i64, &Arc<CachedPod>)| self.is_old(*ordinal, pod) && !meta::is_deleting(&**pod);
         let rolling = self.spec.update_strategy.as_ref().and_then(|strategy| strategy.rolling_update.as_ref());
-        let Some(limit) = rolling.and_then(|rolling| rolling.max_unavailable.as_ref()) else {
-            // Without the field, upstream replaces one pod at a time, and waits only for those of higher ordinals.
+        let given = rolling.and_then(|rolling| rolling.max_unavailable.as_ref());
+        let given = given.map(|limit| resolve_percent(limit, self.replicas, false));
+        let Some(limit) = given.or(self.observed.has_default_budget.then_some(1)) else {
+            // Without a budget, upstream replaces one pod at a time, and waits only for those of higher ordinals.
             let first = pods.clone().find(|member| is_due(member) || !self.is_healthy(member.1));
             return first.filter(is_due).map(|(_, pod)| self.delete(pod).to_vec()).unwrap_or_default();
         };
 
         // Old pods that are unavailable already cost no more of the budget. Only a parallel set gets here with any.
         let (healthy, unavailable): (Vec<_>, Vec<_>) = pods.partition(|(_, pod)| self.is_healthy(pod));
-        let limit = usize::try_from(resolve_percent(limit, self.replicas, false)).unwrap_or(0).max(1);
+        let limit = usize::try_from(limit).unwrap_or(0).max(1);
         let affordable = healthy.into_iter().filter(is_due).take(limit.saturating_sub(unavailable.len()));
         unavailable.into_iter().filter(is_due).chain(affordable).flat_map(|(_, pod)| self.delete(pod)).collect()
     }

@@ -23,6 +23,7 @@ fn step(set: Value, pods: &[Value], mut claim: Value) -> Vec<Action> {
         pods: pods.iter().cloned().map(parse).collect(),
         volume_claims: vec![parse(json!({ "metadata": claim }))],
         revisions: Vec::new(),
+        has_default_budget: true,
         failure: None,
         now: NOW.parse().unwrap(),
     })
@@ -115,5 +116,16 @@ fn a_taken_name_holds_up_only_later_groups_of_a_parallel_set() {
         let actions = step(set(json!({ "replicas": 4, "podManagementPolicy": policy })), &pods, json!({}));
         let names: Vec<_> = created(&actions, "Pod").iter().map(|pod| pod["metadata"]["name"].clone()).collect();
         assert_eq!(names, expected, "{policy}");
+    }
+}
+
+#[test]
+fn a_parallel_set_without_max_unavailable_spares_its_healthy_members_while_one_is_unready() {
+    let parallel =
+        json!({ "replicas": 3, "podManagementPolicy": "Parallel", "updateStrategy": { "type": "RollingUpdate" } });
+
+    for (first, expected) in [("s-0 unready", vec!["s-0"]), ("s-0 terminating", vec![]), ("s-0", vec!["s-2"])] {
+        let pods = [first, "s-1", "s-2"].map(described_pod);
+        assert_eq!(deleted(&step(set(parallel.clone()), &pods, json!({}))), expected, "{first}");
     }
 }

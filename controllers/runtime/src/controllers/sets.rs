@@ -14,6 +14,9 @@ use crate::{
     injected_bugs, workload_metrics,
 };
 
+/// The Kubernetes version from which a StatefulSet without `maxUnavailable` has a budget of one pod.
+const DEFAULT_BUDGET_SINCE_MINOR: u32 = 37;
+
 /// Runs one pod of each DaemonSet on every eligible node.
 pub(crate) static DAEMON_SET: Controller = Controller {
     name: "daemonset-controller",
@@ -72,9 +75,10 @@ pub(crate) static DAEMON_SET: Controller = Controller {
 /// Creates, updates and deletes the pods and claims of StatefulSets, by ordinal.
 pub(crate) static STATEFUL_SET: Controller = Controller {
     name: "statefulset-controller",
-    synced: synced!(stateful_sets, pods, revisions, claims),
+    synced: synced!(stateful_sets, pods, revisions, claims, features),
     wake: |context, queue| {
         context.informers.stateful_sets.feed(queue);
+        gates::wake_on_change(context, queue, STATEFUL_SET.keys);
         context
             .informers
             .revisions
@@ -127,6 +131,7 @@ pub(crate) static STATEFUL_SET: Controller = Controller {
                 .flat_map(|prefix| informers.claims.name_prefix(&key.namespace, prefix))
                 .collect(),
             revisions: informers.revisions.claimable_by(&*set),
+            has_default_budget: informers.features.gates().is_at_least(DEFAULT_BUDGET_SINCE_MINOR),
             set,
             failure,
             now: Timestamp::now(),

@@ -36,6 +36,7 @@ impl Observed {
             pods: cached_all(&self.pods),
             volume_claims: self.volume_claims.clone(),
             revisions: self.revisions.clone(),
+            has_default_budget: false,
             failure: self.failure.clone(),
             now: self.now,
         }

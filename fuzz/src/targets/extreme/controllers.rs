@@ -57,6 +57,7 @@ fn workloads(cluster: &Cluster, pods: &[Arc<CachedPod>]) {
         pods: pods.to_vec(),
         volume_claims: cluster.all(),
         revisions: cluster.all(),
+        has_default_budget: true,
         failure: None,
         now: NOW,
     };
