@@ -81,6 +81,9 @@ fn step(observed: &Observed) -> Vec<Action> {
         rollout.scale_in_proportion();
         if spec.paused == Some(true) {
             rollout.remove_old_history();
+        } else if rollout.changes_revision() {
+            // Counts that are written alone would hide this progress, and leave the abandoned rollout's condition.
+            return rollout.finish();
         }
         return rollout.finish_with_counts_only();
     }

@@ -145,6 +145,11 @@ impl<'a> Rollout<'a> {
         })
     }
 
+    /// Whether this step records another revision in the Deployment, as after a return to an earlier template.
+    pub(super) fn changes_revision(&self) -> bool {
+        self.revision.is_some_and(|number| number != revision::revision_of(self.deployment()))
+    }
+
     /// Finds or creates the ReplicaSet of the present template and numbers it after all others.
     pub(super) fn settle_revisions(&mut self, create: bool) {
         let deployment = self.deployment();

@@ -232,6 +232,29 @@ fn rolling_back_reuses_the_old_set_under_a_new_revision() {
 }
 
 #[test]
+fn a_rollback_that_also_scales_ends_the_timeout_of_the_abandoned_rollout() {
+    let mut world = World::new(3, rolling(1, 0));
+    world.settle();
+
+    // The new pod never becomes ready.
+    world.roll_out("two");
+    for _ in 0..4 {
+        world.step_deployment();
+        for name in world.sets.keys().cloned().collect::<Vec<_>>() {
+            world.step_set(&name);
+        }
+    }
+    world.now = meta::after_seconds(world.now, 700);
+    world.step_deployment();
+    assert_eq!(world.condition("Progressing"), ("False".into(), "ProgressDeadlineExceeded".into()));
+
+    world.roll_out("one");
+    world.change(|spec| spec.replicas = Some(2));
+    world.step_deployment();
+    assert_eq!(world.condition("Progressing"), ("True".into(), "ReplicaSetUpdated".into()));
+}
+
+#[test]
 fn min_ready_seconds_can_be_unset_again() {
     let mut world = World::new(1, rolling(1, 0));
     for seconds in [Some(30), None] {
