@@ -184,6 +184,17 @@ fn a_volume_without_its_claim_ref_goes_back_to_its_claim_alone() {
 }
 
 #[test]
+fn a_volume_that_is_replaced_by_its_manifest_keeps_the_claim_that_it_names() {
+    let mut bound = claim(json!({ "volumeName": "v" }));
+    bound.metadata.annotations = Some([(BIND_COMPLETED.to_owned(), "yes".to_owned())].into());
+    let replaced = json!({ "metadata": { "name": "v" }, "spec": { "claimRef": { "namespace": "a", "name": "c" } } });
+
+    let actions =
+        reconcile_claim(&ClaimObserved { claim: Arc::new(bound), class: None, volumes: vec![parse(replaced)] });
+    assert_eq!(written(&actions)["spec"]["claimRef"]["uid"], "u1");
+}
+
+#[test]
 fn a_claim_that_outgrows_its_volume_reports_that_it_waits() {
     let event = "event ExternalExpanding: waiting for an external controller to expand this PVC";
     for (size, conditions, expected) in

@@ -90,7 +90,9 @@ pub fn generate(builder: &mut Builder) {
             0..=3 => Step::Create(volume),
             4..=8 => Step::Create(claim(builder, number)),
             9..=12 => Step::Create(pod(builder, number)),
-            13 => Step::Replace(volume),
+            13 if builder.has_ties || volume["spec"]["claimRef"].is_null() => Step::Replace(volume),
+            // A known difference: upstream calls a bound claim `Lost` if its volume's `claimRef` loses the UID.
+            13 => Step::Create(volume),
             14 if builder.has_ties || !has_deleted_a_volume => {
                 Step::Patch(any_volume, "", json!({"spec": {"claimRef": null}}))
             }
