@@ -74,8 +74,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
         match plan(spec) {
             Ok((schedule, zone)) => {
                 start(observed, spec, &schedule, &zone, &mut status, &mut actions);
-                let next = schedule.next(observed.now, &zone).and_then(|next| meta::until(observed.now, next));
-                actions.extend(next.map(|after| Action::Wake { after }));
+                actions.extend(wait_for_next(observed, spec, &schedule, &zone));
             }
             Err((reason, message)) => actions.push(Action::warning(cron_job, reason, message)),
         }
@@ -90,6 +89,15 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
     }
     actions.extend(deletions);
     actions
+}
+
+/// Sleeps until the next scheduled time, or reports that there is none, as for 31 February.
+fn wait_for_next(observed: &Observed, spec: &CronJobSpec, schedule: &Schedule, zone: &TimeZone) -> Option<Action> {
+    let Some(next) = schedule.next(observed.now, zone) else {
+        let message = format!("invalid schedule: {} : it is never due", spec.schedule);
+        return Some(Action::warning(&*observed.cron_job, "InvalidSchedule", message));
+    };
+    meta::until(observed.now, next).map(|after| Action::Wake { after })
 }
 
 /// The time until the first run of an edited schedule; `None` if it is unchanged or has none. A reconcile before then
@@ -237,6 +245,17 @@ fn start(
         actions.push(Action::warning(cron_job, "TooManyMissedTimes", message.to_owned()));
     }
 
+    // The Job exists, but has lost the annotation with its time. Its creation would fail until the next one is due.
+    let job = make(cron_job, spec, due, zone);
+    if let Some(started) = observed.jobs.iter().find(|other| other.metadata.name == job.metadata.name) {
+        let is_listed = status.active.iter().flatten().any(|listed| listed.uid == started.metadata.uid);
+        if !is_listed && job::ended(started).is_none() {
+            status.active.get_or_insert_default().push(reference(started));
+        }
+        status.last_schedule_time = Some(Time(due));
+        return;
+    }
+
     let running = || active_jobs(observed).filter(|job| !meta::is_deleting(&***job));
     match spec.concurrency_policy.as_deref() {
         Some("Forbid") if active_jobs(observed).next().is_some() => {
@@ -252,7 +271,7 @@ fn start(
         _ => {}
     }
 
-    actions.push(Action::create(&make(cron_job, spec, due, zone)));
+    actions.push(Action::create(&job));
     status.last_schedule_time = Some(Time(due));
 }
 
@@ -370,6 +389,27 @@ mod tests {
                 "wake after 300s",
             ],
         );
+    }
+
+    #[test]
+    fn a_schedule_that_is_never_due_is_reported() {
+        let warning = "event InvalidSchedule: invalid schedule: 59 23 31 2 * : it is never due";
+        check(json!({ "schedule": "59 23 31 2 *" }), &[], "2026-01-01T00:04:00Z", &[warning]);
+        check(json!({ "schedule": "59 23 31 2 *", "suspend": true }), &[], "2026-01-01T00:04:00Z", &[]);
+    }
+
+    #[test]
+    fn a_due_job_that_exists_without_its_annotation_is_recorded() {
+        let actions = reconcile(&Observed {
+            cron_job: parse(json!({ "metadata": { "name": "c" }, "spec": { "schedule": "@hourly" } })),
+            jobs: vec![parse(json!({ "metadata": { "name": "c-60", "uid": "j" } }))],
+            now: meta::after_seconds(Timestamp::UNIX_EPOCH, 3600),
+            failure: None,
+        });
+
+        let status = &written(&actions)["status"];
+        assert_eq!(status["active"][0]["uid"], "j");
+        assert_eq!(status["lastScheduleTime"], "1970-01-01T01:00:00Z");
     }
 
     #[test]
