@@ -18,7 +18,8 @@ use k8s_openapi::{
 use xebec_cached_pod::CachedPod;
 
 use super::{
-    Port, addresses, hostname, is_endpoint, labels, ports, reference, repack::repack, selects_pods, trigger_time,
+    Port, addresses, hostname, is_endpoint, labels, ports, reference, repack::repack, selects_pods, slice::families,
+    trigger_time,
 };
 use crate::{action::Action, meta, pods};
 use xebec_api::typed::selector;
@@ -52,7 +53,7 @@ pub fn reconcile(observed: &Observed) -> Vec<Action> {
 
     let published = spec.publish_not_ready_addresses == Some(true);
     let wanted = spec.selector.clone().unwrap_or_default();
-    let family_is_v6 = spec.ip_families.iter().flatten().next().is_some_and(|f| f == "IPv6");
+    let family_is_v6 = families(spec).first() == Some(&"IPv6");
     let mut groups: BTreeMap<Vec<Port>, (Vec<EndpointAddress>, Vec<EndpointAddress>)> = BTreeMap::new();
 
     let mut chosen: Vec<&Arc<CachedPod>> = observed

@@ -175,7 +175,8 @@ fn reuse_or_create(
     actions
 }
 
-fn families(spec: &ServiceSpec) -> Vec<&'static str> {
+/// A Service that was stored before dual-stack has no `ipFamilies`, and is of its ClusterIP's family.
+pub(super) fn families(spec: &ServiceSpec) -> Vec<&'static str> {
     let of_address = |ip: &IpAddr| if ip.is_ipv4() { "IPv4" } else { "IPv6" };
     let named: Vec<&'static str> = spec
         .ip_families

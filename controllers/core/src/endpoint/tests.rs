@@ -185,6 +185,19 @@ fn endpoints_leave_out_a_pod_without_the_named_port() {
 }
 
 #[test]
+fn endpoints_of_a_service_without_ip_families_are_of_its_cluster_ips_family() {
+    let status = json!({ "podIPs": [{ "ip": "10.0.0.1" }, { "ip": "fd00::1" }] });
+    let body = json!({ "metadata": { "name": "p", "labels": { "app": "web" } }, "status": status });
+
+    for (cluster_ip, expected) in [("10.96.0.5", "10.0.0.1"), ("fd01::5", "fd00::1")] {
+        let service = service(json!({ "clusterIP": cluster_ip, "ports": [{ "port": 80 }] }));
+        let pods = vec![crate::testing::parse(body.clone())];
+        let actions = reconcile_legacy(&LegacyObserved { service, pods, endpoints: None });
+        assert_eq!(crate::testing::written(&actions)["subsets"][0]["notReadyAddresses"][0]["ip"], expected);
+    }
+}
+
+#[test]
 fn an_orphaned_placeholder_stays_until_there_are_endpoints() {
     let service = service(json!({}));
     for (pods, expected) in [(Vec::new(), ""), (vec![pod(0, true, false, 80)], "create delete")] {
