@@ -115,8 +115,7 @@ impl<K: Cached + Object> Informer<K> {
     /// The objects that `owner` controls.
     pub(crate) fn controlled_by<O: Object>(&self, owner: &O) -> Vec<Arc<K>> {
         let mut objects = self.indexed(CONTROLLER, meta::uid(owner));
-        // An owner reference cannot cross namespaces, whatever UID it has.
-        objects.retain(|object| meta::namespace(&**object) == meta::namespace(owner));
+        objects.retain(|object| has_controller(&**object, owner));
         objects
     }
 
@@ -181,6 +180,15 @@ impl<K: Cached + Object + Serialize + PartialEq> Informer<K> {
         decoded.insert(key.clone(), Decoded { json, object: Arc::clone(&object) });
         Some(object)
     }
+}
+
+/// Whether the object's controller reference leads to `owner`. The UID alone is not enough: the object's events wake the owner
+/// that it names in its own namespace, so no other may count it.
+pub(crate) fn has_controller<K: Object, O: Object>(object: &K, owner: &O) -> bool {
+    meta::namespace(object) == meta::namespace(owner)
+        && meta::controller_of(object.metadata()).is_some_and(|reference| {
+            reference.uid == meta::uid(owner) && reference.name == meta::name(owner) && reference.kind == O::KIND
+        })
 }
 
 fn version<K: Object>(object: &K) -> Option<u64> {

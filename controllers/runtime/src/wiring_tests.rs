@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::{
     engine::RESYNC_PERIOD,
-    engine_tests::{run_dry, start},
+    engine_tests::{creations, replica_set, run_dry, start},
     fake::Fake,
     stale_tests::pass,
 };
@@ -101,4 +101,19 @@ async fn a_taint_marks_a_terminating_pod_once() {
     fake.put("pods", "a", pod);
     pass(2 * RESYNC_PERIOD.as_secs()).await;
     assert_eq!(reason(&fake), "EvictionByEvictionAPI");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_that_has_a_sets_uid_under_another_name_or_kind_is_not_its_replica() {
+    let fake = Fake::new();
+    let set = fake.put("replicasets", "a", replica_set(3));
+    for (pod, kind, name) in [("own", "ReplicaSet", "web"), ("renamed", "ReplicaSet", "other"), ("odd", "Job", "web")] {
+        let owner = json!({ "apiVersion": "apps/v1", "kind": kind, "name": name, "uid": set["metadata"]["uid"], "controller": true });
+        let metadata = json!({ "name": pod, "labels": { "app": "web" }, "ownerReferences": [owner] });
+        fake.put("pods", "a", json!({ "metadata": metadata }));
+    }
+    let _cluster = start(&fake, &["replicaset-controller"]);
+
+    fake.wait_for("three replicas", |fake| fake.of("replicasets")[0]["status"]["replicas"] == 3).await;
+    assert_eq!(creations(&fake, "pods"), 2);
 }

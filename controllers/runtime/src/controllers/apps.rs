@@ -19,7 +19,7 @@ use crate::{
     context::Context,
     engine::{Controller, Decide},
     indexes::CONTROLLER,
-    informer::Informer,
+    informer::{Informer, has_controller},
     informers::{Informers, owner_key},
     work_queue::WorkQueue,
 };
@@ -125,7 +125,7 @@ pub(crate) static DEPLOYMENT: Controller = Controller {
         let observed = deployment::Observed { deployment, replica_sets, pods, failure, now: Timestamp::now() };
         deployment::reconcile(&observed, |name| {
             let set = informers.replica_sets.get(&ObjectKey::new(&key.namespace, name));
-            set.is_some_and(|set| !meta::is_controlled_by(&*set, &*observed.deployment))
+            set.is_some_and(|set| !has_controller(&*set, &*observed.deployment))
         })
     }),
     concurrent: true,

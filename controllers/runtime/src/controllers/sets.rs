@@ -10,6 +10,7 @@ use super::{apps::wake_by_pods, gates, nodes::taints, synced};
 use crate::{
     context::Context,
     engine::{Controller, Decide},
+    informer::has_controller,
     informers::{Informers, owner_key},
     injected_bugs, workload_metrics,
 };
@@ -119,7 +120,7 @@ pub(crate) static STATEFUL_SET: Controller = Controller {
 
         // Its pods and their claims are known by their names.
         let mut pods = informers.pods.name_prefix(&key.namespace, &format!("{}-", key.name));
-        pods.retain(|pod| meta::controller_of(&pod.metadata).is_none() || meta::is_controlled_by(&**pod, &*set));
+        pods.retain(|pod| meta::controller_of(&pod.metadata).is_none() || has_controller(&**pod, &*set));
         let templates = set.spec.iter().flat_map(|spec| spec.volume_claim_templates.iter().flatten());
         let prefixes: BTreeSet<_> =
             templates.map(|template| format!("{}-{}-", meta::name(template), key.name)).collect();
