@@ -77,6 +77,7 @@ pub mod status_patch;
 pub mod storage_limits;
 pub mod swap;
 pub mod termination;
+pub mod token_attributes;
 pub mod tunnel;
 pub mod udp_flows;
 pub mod unsupported;

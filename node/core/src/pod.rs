@@ -67,6 +67,11 @@ pub fn namespace(pod: &Pod) -> &str {
     pod.metadata.namespace.as_deref().unwrap_or_default()
 }
 
+/// The pod's ServiceAccount. A static pod has none.
+pub fn service_account_name(pod: &Pod) -> Option<&str> {
+    spec(pod).service_account_name.as_deref().filter(|name| !name.is_empty())
+}
+
 /// The pod's init containers.
 pub fn init_containers(pod: &Pod) -> &[Container] {
     spec(pod).init_containers.as_deref().unwrap_or_default()

@@ -27,7 +27,7 @@ pub struct PullRecords {
 struct Record {
     /// It was pulled anonymously or with the node's credentials.
     public: bool,
-    /// Hashes of the pod credentials that pulled it.
+    /// The pod credentials that pulled it: their hashes, and the UIDs of their Secrets or ServiceAccounts.
     credentials: BTreeSet<String>,
 }
 

@@ -182,7 +182,7 @@ pub struct Flags {
     /// Maximum number of images that are pulled at the same time.
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..))]
     pub max_parallel_image_pulls: u16,
-    /// `CredentialProviderConfig` file that lists the plugins which provide registry credentials.
+    /// `CredentialProviderConfig` file, or a directory of them, with the plugins that provide registry credentials.
     #[arg(long, value_name = "FILE", requires = "image_credential_provider_bin_dir")]
     pub image_credential_provider_config: Option<PathBuf>,
     /// Directory of the credential provider plugins.

@@ -13,8 +13,8 @@
 //! 3. `server`, `shutdown` and `volume_maintenance` act on a running kubelet. `node_object` and `network`, with its services,
 //!    run beside it.
 //! 4. `kubelet` runs the pods.
-//! 5. `cri`, `hollow`, `volumes`, `objects`, `cgroups`, `device_plugins`, `dra` and `network_policy` are what it acts through.
-//!    None knows the kubelet: what they report goes through a channel, such as `node_state`.
+//! 5. `cri`, `hollow`, `volumes`, `objects`, `credentials`, `cgroups`, `device_plugins`, `dra` and `network_policy` are what it
+//!    acts through. None knows the kubelet: what they report goes through a channel, such as `node_state`.
 //! 6. The rest has shared types (`runtime`, `error`), the node's `identity`, and access to the machine (`machine`, `kernel`,
 //!    `stats`, `nftables`).
 

@@ -455,6 +455,7 @@ mod tests {
             "get - configmaps ns kube-root-ca.crt",
             "get - persistentvolumeclaims ns claim",
             "get - persistentvolumes - pv",
+            "get - serviceaccounts ns sa",
             "create - serviceaccounts/token ns sa",
         ] {
             assert!(ask("n1", line), "{line}");

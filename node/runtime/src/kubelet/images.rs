@@ -10,7 +10,7 @@ use xebec_proto::cri::PodSandboxConfig;
 
 use super::{
     Kubelet,
-    pull::PodCredential,
+    pull::PullSecrets,
     start::NotStarted,
     worker::{Step, Worker},
 };
@@ -68,11 +68,11 @@ impl Worker {
             failure("ImageInspectError", "InspectFailed", format!("Failed to inspect image {name:?}: {error}"))
         })?;
 
-        let credentials = kubelet.pod_credentials(&step.pod, &image).await;
+        let secrets = kubelet.pull_secrets(&step.pod, &image).await;
         let is_ours = kubelet.is_ours(&image);
         if let Some(found) = present
             && (policy != PullPolicy::Always || is_ours)
-            && (kubelet.puller.allows(&found, &credentials) || is_ours && found.names.contains(&image))
+            && (is_ours && found.names.contains(&image) || kubelet.may_use(&step.pod, &image, &found, &secrets).await)
         {
             request.report_present(kubelet);
             return Ok(found);
@@ -82,7 +82,7 @@ impl Worker {
             let message = format!("Container image {name:?} is not present with pull policy of Never");
             return Err(failure("ErrImageNeverPull", "ErrImageNeverPull", message));
         }
-        self.pull(step, sandbox, container, name, &image, credentials).await
+        self.pull(step, sandbox, container, name, &image, secrets).await
     }
 
     /// Pulls `image`, which the pod calls `name`, unless its last failure is too recent.
@@ -93,7 +93,7 @@ impl Worker {
         container: &str,
         name: &str,
         image: &str,
-        credentials: Vec<PodCredential>,
+        mut secrets: PullSecrets,
     ) -> Result<ImageInfo, NotStarted> {
         // The prefix keeps images apart from container names.
         let key = format!("pull:{image}");
@@ -118,8 +118,9 @@ impl Worker {
             |reason, message| self.kubelet.event(&step.pod, Some(container), EventType::Normal, reason, message);
         event("Pulling", format!("Pulling image {name:?}"));
 
+        let warnings = std::mem::take(&mut secrets.warnings);
         let began = Instant::now();
-        match self.kubelet.pull(image, credentials, sandbox).await {
+        match self.kubelet.pull(&step.pod, image, secrets, sandbox).await {
             Ok(found) => {
                 self.state.lock().backoff.reset(&key);
                 event(
@@ -133,6 +134,11 @@ impl Worker {
                 Ok(found)
             }
             Err(error) => {
+                // Only now: many pods name a secret that none of their images needs.
+                for message in warnings {
+                    self.kubelet.event(&step.pod, None, EventType::Warning, "FailedToRetrieveImagePullSecret", message);
+                }
+
                 let now = self.now();
                 self.state.lock().backoff.next_after(&key, now, now);
                 self.starts.lock().pull_errors.insert(image.to_owned(), error.to_string());

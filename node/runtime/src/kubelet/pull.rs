@@ -10,17 +10,20 @@ use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
-use xebec_client::EventType;
 use xebec_machine::files::write_atomically;
 use xebec_node_core::{
     credentials::{self, Credential},
     pod,
     pull_records::PullRecords,
+    token_attributes::redact,
 };
 use xebec_proto::cri;
 
 use super::Kubelet;
-use crate::runtime::{ImageInfo, RuntimeError};
+use crate::{
+    credentials::NodeCredential,
+    runtime::{ImageInfo, RuntimeError},
+};
 
 pub(super) struct Puller {
     slots: Semaphore,
@@ -29,17 +32,46 @@ pub(super) struct Puller {
     records: Mutex<PullRecords>,
 }
 
-/// A credential from one of a pod's pull secrets.
-pub(super) struct PodCredential {
-    credential: Credential,
-    secret_uid: Option<String>,
+/// One way to ask the registry.
+#[derive(Default)]
+struct Attempt {
+    /// `None` for an anonymous pull.
+    credential: Option<Credential>,
+    /// What the records know its owner by. Without any, every pod may use the image.
+    identities: Vec<String>,
+    /// A password that may be a ServiceAccount token, and so is removed from errors.
+    redacted: String,
 }
 
-impl PodCredential {
-    /// What the records know it by. The Secret's UID stays when its password is rotated.
-    fn identities(&self) -> Vec<String> {
-        self.secret_uid.iter().map(|uid| format!("secret:{uid}")).chain([hash(&self.credential)]).collect()
+impl Attempt {
+    /// The Secret's UID stays when its password is rotated.
+    fn of_secret(credential: Credential, uid: Option<&str>) -> Self {
+        let identities = uid.map(|uid| format!("secret:{uid}")).into_iter().chain([hash(&credential)]).collect();
+        Self { credential: Some(credential), identities, redacted: String::new() }
     }
+
+    fn of_node(NodeCredential { credential, account_uid }: NodeCredential) -> Self {
+        match account_uid {
+            Some(uid) => Self {
+                identities: vec![account_identity(&uid)],
+                redacted: credential.password.clone(),
+                credential: Some(credential),
+            },
+            None => Self { credential: Some(credential), ..Self::default() },
+        }
+    }
+}
+
+/// What a pod's pull secrets have for one image.
+#[derive(Default)]
+pub(super) struct PullSecrets {
+    attempts: Vec<Attempt>,
+    /// A message for each secret that cannot be used.
+    pub(super) warnings: Vec<String>,
+}
+
+fn account_identity(uid: &str) -> String {
+    format!("serviceaccount:{uid}")
 }
 
 fn hash(credential: &Credential) -> String {
@@ -65,13 +97,9 @@ impl Puller {
         Self { slots, dir, records: Mutex::new(records) }
     }
 
-    /// Whether a pod with these credentials may use a cached image without a pull.
-    pub(super) fn allows(&self, image: &ImageInfo, credentials: &[PodCredential]) -> bool {
-        self.records.lock().allow(
-            &image.id,
-            &image.names,
-            &credentials.iter().flat_map(PodCredential::identities).collect::<Vec<_>>(),
-        )
+    /// Whether a pod with these identities may use a cached image without a pull.
+    fn allows(&self, image: &ImageInfo, identities: &[String]) -> bool {
+        self.records.lock().allow(&image.id, &image.names, identities)
     }
 
     /// Changes the records, in memory and on disk.
@@ -87,10 +115,9 @@ impl Puller {
 }
 
 impl Kubelet {
-    /// The credentials for an image from all of the pod's pull secrets. A secret that cannot be used causes a warning.
-    pub(super) async fn pod_credentials(&self, pod: &Pod, image: &str) -> Vec<PodCredential> {
+    pub(super) async fn pull_secrets(&self, pod: &Pod, image: &str) -> PullSecrets {
         let names = pod::spec(pod).image_pull_secrets.iter().flatten().map(|secret| &secret.name);
-        let mut found = Vec::new();
+        let mut found = PullSecrets::default();
         for name in names.filter(|name| !name.is_empty()) {
             let keyring = match self.settings.objects.pull_secret(pod, name).await {
                 Ok(data) => data.as_ref().ok_or("not found").and_then(credentials::of_secret).map_err(str::to_owned),
@@ -101,41 +128,52 @@ impl Kubelet {
                 Ok(keyring) => {
                     let secret_uid = self.settings.objects.pull_secret_uid(pod, name).await;
                     for credential in credentials::lookup(&keyring, image) {
-                        found.push(PodCredential { credential, secret_uid: secret_uid.clone() });
+                        found.attempts.push(Attempt::of_secret(credential, secret_uid.as_deref()));
                     }
                 }
-                Err(reason) => {
-                    let message = format!("Unable to use image pull secret {name}: {reason}");
-                    self.event(pod, None, EventType::Warning, "FailedToRetrieveImagePullSecret", message);
-                }
+                Err(reason) => found.warnings.push(format!("Unable to use image pull secret {name}: {reason}")),
             }
         }
         found
     }
 
-    /// Pulls with each of the pod's credentials in turn, then with the node's; anonymously if there are none.
+    /// Whether the pod may use the `cached` copy of `image` without a pull.
+    pub(super) async fn may_use(&self, pod: &Pod, image: &str, cached: &ImageInfo, secrets: &PullSecrets) -> bool {
+        let of_secrets: Vec<String> = secrets.attempts.iter().flat_map(|each| each.identities.clone()).collect();
+        if self.puller.allows(cached, &of_secrets) {
+            return true;
+        }
+
+        // Last, since it takes a request.
+        let account_uid = self.settings.credentials.account_uid(image, pod, &*self.settings.objects).await;
+        account_uid.is_some_and(|uid| self.puller.allows(cached, &[account_identity(&uid)]))
+    }
+
+    /// Pulls with each of the pod's secrets in turn, then with the node's credentials; anonymously if there are none.
     pub(super) async fn pull(
         &self,
+        pod: &Pod,
         image: &str,
-        of_pod: Vec<PodCredential>,
+        secrets: PullSecrets,
         sandbox: &cri::PodSandboxConfig,
     ) -> Result<ImageInfo, RuntimeError> {
         let _slot = self.puller.slots.acquire().await;
 
-        let is_private = !of_pod.is_empty();
-        let mut attempts: Vec<_> = of_pod.into_iter().map(|each| (each.identities(), Some(each.credential))).collect();
-        attempts.extend(self.settings.credentials.lookup(image).await.into_iter().map(|each| (Vec::new(), Some(each))));
+        let mut attempts = secrets.attempts;
+        let of_node = self.settings.credentials.lookup(image, pod, &*self.settings.objects).await;
+        attempts.extend(of_node.into_iter().map(Attempt::of_node));
         if attempts.is_empty() {
-            attempts.push((Vec::new(), None));
+            attempts.push(Attempt::default());
         }
 
         // Recorded first, so that a crash during the pull does not leave a private image open to all pods.
+        let is_private = attempts.iter().any(|attempt| !attempt.identities.is_empty());
         if is_private {
             self.puller.update(|records| records.begin(image))?;
         }
 
         let mut errors = Vec::new();
-        for (identities, credential) in attempts {
+        for Attempt { credential, identities, redacted } in attempts {
             // `server_address` stays empty: containerd drops the credentials unless it is a URL of the very host it dials.
             let auth = credential.map(|Credential { username, password, identity_token }| cri::AuthConfig {
                 username,
@@ -144,7 +182,7 @@ impl Kubelet {
                 ..Default::default()
             });
             if let Err(error) = self.settings.runtime.pull(image, auth, Some(sandbox)).await {
-                errors.push(error.to_string());
+                errors.push(redact(&error.to_string(), &redacted));
                 continue;
             }
 
@@ -183,12 +221,12 @@ mod tests {
         let secret = |uid: &str, password: &str| {
             let credential =
                 Credential { username: "u".into(), password: password.into(), identity_token: String::new() };
-            PodCredential { credential, secret_uid: Some(uid.into()) }
+            Attempt::of_secret(credential, Some(uid)).identities
         };
-        for identity in secret("a", "old").identities() {
+        for identity in secret("a", "old") {
             puller.records.lock().record("", Some(identity));
         }
-        assert_eq!(["a", "b"].map(|uid| puller.allows(&ImageInfo::default(), &[secret(uid, "new")])), [true, false]);
+        assert_eq!(["a", "b"].map(|uid| puller.allows(&ImageInfo::default(), &secret(uid, "new"))), [true, false]);
     }
 
     #[test]

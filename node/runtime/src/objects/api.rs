@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
 use k8s_openapi::api::{
-    core::v1::{ConfigMap, Container, PersistentVolume, PersistentVolumeClaim, Pod, Secret, Volume},
+    core::v1::{ConfigMap, Container, PersistentVolume, PersistentVolumeClaim, Pod, Secret, ServiceAccount, Volume},
     node::v1::RuntimeClass,
 };
 use kube::Api;
@@ -27,6 +27,8 @@ use super::{ObjectError, ObjectSource, Tokens, VolumeObjects, tokens::Token, wat
 
 /// Time for one request.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// Time for a read that has a cached copy to fall back on.
+pub(super) const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Objects that are read at a time for one container or volume.
 const READS_MAX: usize = 32;
 
@@ -37,6 +39,8 @@ type Data = BTreeMap<String, Vec<u8>>;
 struct PodState {
     changes: watch::Sender<()>,
     tokens: HashMap<ProjectedToken, Token>,
+    /// As last read, so that a container restarts from its private image while no master responds. A node may not watch it.
+    service_account: Option<ServiceAccount>,
     /// By the claim's name: a claim keeps its volume as long as a pod uses it.
     volumes: HashMap<String, PersistentVolume>,
 }
@@ -165,13 +169,8 @@ impl ApiObjects {
     async fn volume_tokens(&self, pod: &Pod, volume: &Volume) -> Result<Tokens, ObjectError> {
         let mut tokens = Tokens::new();
         for projection in projected_tokens(volume) {
-            let known = self.state(pod::uid(pod)).tokens.get(&projection).cloned();
-            let token = match known {
-                Some(token) if token.is_fresh(Timestamp::now()) => token,
-                _ => Token::request(&self.client, pod, &projection).await?,
-            };
-            tokens.insert(projection.clone(), token.text.clone());
-            self.state(pod::uid(pod)).tokens.insert(projection, token);
+            let token = self.token(pod, &projection).await?;
+            tokens.insert(projection, token);
         }
         Ok(tokens)
     }
@@ -202,6 +201,38 @@ impl ObjectSource for ApiObjects {
 
     async fn pull_secret_uid(&self, pod: &Pod, name: &str) -> Option<String> {
         self.secret(pod, name).await.ok()??.metadata.uid.clone()
+    }
+
+    async fn service_account(&self, pod: &Pod) -> Result<ServiceAccount, ObjectError> {
+        let name = pod::service_account_name(pod).unwrap_or("default");
+        let what = format!("serviceaccount {}/{name}", pod::namespace(pod));
+        let known = self.state(pod::uid(pod)).service_account.clone();
+
+        let api = Api::<ServiceAccount>::namespaced(self.client.clone(), pod::namespace(pod));
+        let limit = if known.is_some() { CONFIRM_TIMEOUT } else { REQUEST_TIMEOUT };
+        let current = match bounded(&what, limit, api.get_opt(name)).await {
+            Ok(current) => current,
+            Err(error) => return known.ok_or(error),
+        };
+
+        let mut state = self.state(pod::uid(pod));
+        // The tokens of a deleted account must not speak for the one that has its name now.
+        let current_uid = current.as_ref().and_then(|account| account.metadata.uid.as_ref());
+        if known.is_some_and(|known| known.metadata.uid.as_ref() != current_uid) {
+            state.tokens.clear();
+        }
+        state.service_account.clone_from(&current);
+        current.ok_or_else(|| ObjectError::new(&what, "not found"))
+    }
+
+    async fn token(&self, pod: &Pod, projection: &ProjectedToken) -> Result<String, ObjectError> {
+        let known = self.state(pod::uid(pod)).tokens.get(projection).cloned();
+        let token = match known {
+            Some(token) if token.is_fresh(Timestamp::now()) => token,
+            _ => Token::request(&self.client, pod, projection).await?,
+        };
+        self.state(pod::uid(pod)).tokens.insert(projection.clone(), token.clone());
+        Ok(token.text)
     }
 
     async fn for_container(&self, pod: &Pod, container: &Container) -> Result<Objects, ObjectError> {
@@ -328,5 +359,46 @@ mod tests {
         let error = bounded(what, WAIT_MAX, std::future::ready(rejected)).await.unwrap_err();
 
         assert_eq!(error.to_string(), "failed to get the volume of persistentvolumeclaim d/c: c is forbidden");
+    }
+
+    #[tokio::test]
+    async fn a_pods_service_account_outlasts_failed_reads_but_not_its_deletion() {
+        let (api, client) = FakeApi::start();
+        let path = "/api/v1/namespaces/d/serviceaccounts/default";
+        api.lock().objects.insert(path.into(), json!({"metadata": {"uid": "account"}}));
+        let objects = ApiObjects::new(client);
+        let exists_for = async |uid| objects.service_account(&pod(uid)).await.is_ok();
+        assert!(exists_for("running").await);
+
+        api.lock().forbids_all = true;
+        assert_eq!([exists_for("running").await, exists_for("new").await], [true, false]);
+
+        api.lock().forbids_all = false;
+        api.lock().objects.remove(path);
+        assert!(!exists_for("running").await);
+
+        api.lock().forbids_all = true;
+        assert!(!exists_for("running").await);
+    }
+
+    #[tokio::test]
+    async fn a_token_is_bound_to_its_pod_and_kept_until_the_account_is_replaced() {
+        let (api, client) = FakeApi::start();
+        let path = "/api/v1/namespaces/d/serviceaccounts/default";
+        let status = json!({"token": "jwt", "expirationTimestamp": "2100-01-01T00:00:00Z"});
+        api.lock().objects.insert(format!("{path}/token"), json!({"spec": {"audiences": []}, "status": status}));
+        let objects = ApiObjects::new(client);
+        let projection = ProjectedToken { audience: "registry".into(), expiration_seconds: 3600 };
+
+        for (uid, requests) in [("first", 1), ("first", 1), ("second", 2)] {
+            api.lock().objects.insert(path.into(), json!({"metadata": {"uid": uid}}));
+            objects.service_account(&pod("p")).await.unwrap();
+
+            assert_eq!(objects.token(&pod("p"), &projection).await.unwrap(), "jwt");
+            assert_eq!(api.lock().writes.len(), requests);
+        }
+
+        let spec = api.lock().writes[0]["spec"].clone();
+        assert_eq!([&spec["audiences"][0], &spec["boundObjectRef"]["uid"]], ["registry", "p"]);
     }
 }

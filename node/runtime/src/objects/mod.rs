@@ -7,7 +7,7 @@ mod watches;
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
-use k8s_openapi::api::core::v1::{Container, PersistentVolume, Pod, Volume};
+use k8s_openapi::api::core::v1::{Container, PersistentVolume, Pod, ServiceAccount, Volume};
 use tokio::sync::watch;
 use xebec_node_core::{
     env::Objects,
@@ -16,6 +16,8 @@ use xebec_node_core::{
 };
 
 pub use self::api::ApiObjects;
+
+const NO_API_SERVER: &str = "the kubelet has no API server";
 
 /// Tokens by their projections.
 pub type Tokens = BTreeMap<ProjectedToken, String>;
@@ -77,6 +79,14 @@ pub trait ObjectSource: Send + Sync + 'static {
     async fn pull_secret_uid(&self, _pod: &Pod, _name: &str) -> Option<String> {
         None
     }
+    /// The pod's ServiceAccount.
+    async fn service_account(&self, _pod: &Pod) -> Result<ServiceAccount, ObjectError> {
+        Err(ObjectError::new("the pod's serviceaccount", NO_API_SERVER))
+    }
+    /// One token of the pod's ServiceAccount that is bound to the pod, whether or not a volume asks for it.
+    async fn token(&self, _pod: &Pod, _projection: &ProjectedToken) -> Result<String, ObjectError> {
+        Err(ObjectError::new("a token of the pod's serviceaccount", NO_API_SERVER))
+    }
     /// At least the objects of one container's environment.
     async fn for_container(&self, pod: &Pod, _container: &Container) -> Result<Objects, ObjectError> {
         self.objects(pod).await
@@ -97,7 +107,7 @@ pub trait ObjectSource: Send + Sync + 'static {
     fn release(&self, _pod_uid: &str) {}
     /// The CRI runtime handler of a RuntimeClass.
     async fn runtime_handler(&self, class: &str) -> Result<String, ObjectError> {
-        Err(ObjectError::Api { what: format!("runtimeclass {class}"), reason: "the kubelet has no API server".into() })
+        Err(ObjectError::new(&format!("runtimeclass {class}"), NO_API_SERVER))
     }
 }
 

@@ -42,7 +42,7 @@ impl Token {
         };
         let request = TokenRequest { spec, ..Default::default() };
 
-        let account = pod::spec(pod).service_account_name.as_deref().unwrap_or("default");
+        let account = pod::service_account_name(pod).unwrap_or("default");
         let what = format!("a token of serviceaccount {}/{account}", pod::namespace(pod));
         let api = Api::<ServiceAccount>::namespaced(client.clone(), pod::namespace(pod));
         let response =

@@ -11,7 +11,7 @@ use xebec_client::{Cache, ObjectKey, cache::Cached};
 
 use super::{
     ObjectError,
-    api::{REQUEST_TIMEOUT, bounded},
+    api::{CONFIRM_TIMEOUT, REQUEST_TIMEOUT, bounded},
 };
 use crate::cluster_ca;
 
@@ -19,8 +19,6 @@ use crate::cluster_ca;
 const WATCHES_MAX: usize = 450;
 /// Watches of one kind on the agent's own connection, for which a server or a proxy may allow only 100 streams.
 const SHARED_WATCHES_MAX: usize = 24;
-/// Time for a read that has a cached copy to fall back on.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for a new watch's list, after which the object is read beside it.
 const FIRST_LIST_WAIT_MAX: Duration = Duration::from_secs(1);
 

@@ -1,17 +1,25 @@
 //! Image pulls and garbage collection.
 
-use std::{sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
+use async_trait::async_trait;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Pod, ServiceAccount};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use xebec_node::{
     credentials::NodeCredentials,
     kubelet::{Clock, ImageCollector, Settings},
+    objects::{ObjectError, ObjectSource, Tokens},
 };
-use xebec_node_core::eviction::{Policy, Signal, Threshold};
+use xebec_node_core::{
+    env::Objects,
+    eviction::{Policy, Signal, Threshold},
+    files::ProjectedToken,
+    pod::service_account_name,
+};
 
-use crate::mock_cri::{Machine, pod, wait};
+use crate::mock_cri::{Machine, pod, recorder, wait};
 
 const PRIVATE: &str = "me/private:1";
 const WAITING: &str = "/containerStatuses/0/state/waiting/reason";
@@ -42,6 +50,29 @@ async fn every_pull_secret_is_tried_and_the_image_stays_private() {
 }
 
 #[tokio::test]
+async fn a_missing_pull_secret_is_reported_only_if_the_pull_fails() {
+    let machine = Machine::new();
+    machine.state.lock().passwords.insert(PRIVATE.into(), "right".into());
+    let (recorder, events) = recorder();
+    let agent = machine.start_with(Settings { recorder: Some(recorder), ..machine.settings() });
+    let pods_with = |reason: &str| -> Vec<Value> {
+        let events = events.lock();
+        events
+            .iter()
+            .filter(|event| event["reason"] == reason)
+            .map(|event| event["involvedObject"]["name"].clone())
+            .collect()
+    };
+
+    agent.send(&pod("public", json!({"imagePullSecrets": [{"name": "absent"}]})));
+    wait("the public image's container starts", || !pods_with("Started").is_empty()).await;
+    agent.send(&pod("private", private(&["absent"])));
+    wait("the secret is reported", || !pods_with("FailedToRetrieveImagePullSecret").is_empty()).await;
+
+    assert_eq!(pods_with("FailedToRetrieveImagePullSecret"), ["private"]);
+}
+
+#[tokio::test]
 async fn the_nodes_credentials_serve_every_pod() {
     let machine = Machine::new();
     machine.state.lock().passwords.insert(PRIVATE.into(), "right".into());
@@ -49,6 +80,61 @@ async fn the_nodes_credentials_serve_every_pod() {
     let credentials = NodeCredentials::from_file(machine.path("config.json"));
     machine.start_with(Settings { credentials, ..machine.settings() }).run(&pod("p", private(&[]))).await;
     assert_eq!(machine.state.lock().pulls.len(), 1);
+}
+
+/// ServiceAccounts whose UID is their name.
+struct Accounts;
+
+#[async_trait]
+impl ObjectSource for Accounts {
+    async fn objects(&self, _: &Pod) -> Result<Objects, ObjectError> {
+        Ok(Objects::default())
+    }
+
+    async fn tokens(&self, _: &Pod) -> Result<Tokens, ObjectError> {
+        Ok(Tokens::new())
+    }
+
+    async fn service_account(&self, pod: &Pod) -> Result<ServiceAccount, ObjectError> {
+        Ok(serde_json::from_value(json!({"metadata": {"uid": service_account_name(pod)}})).unwrap())
+    }
+
+    async fn token(&self, pod: &Pod, projection: &ProjectedToken) -> Result<String, ObjectError> {
+        Ok(format!("{}-for-{}", service_account_name(pod).unwrap(), projection.audience))
+    }
+}
+
+/// A provider that has the right password only for the token of the account `owner`.
+fn token_provider(machine: &Machine) -> NodeCredentials {
+    let script = r#"case "$(cat)" in *owner-for-registry*) password=right;; *) password=wrong;; esac
+        printf '{"cacheKeyType": "Global", "auth": {"docker.io": {"password": "%s"}}}' "$password""#;
+    let provider = json!({"name": "sh", "args": ["-c", script], "apiVersion": "credentialprovider.kubelet.k8s.io/v1",
+        "matchImages": ["docker.io"], "defaultCacheDuration": "1h", "tokenAttributes":
+            {"serviceAccountTokenAudience": "registry", "cacheType": "ServiceAccount", "requireServiceAccount": true}});
+    let config =
+        json!({"apiVersion": "kubelet.config.k8s.io/v1", "kind": "CredentialProviderConfig", "providers": [provider]});
+
+    std::fs::write(machine.path("providers.json"), config.to_string()).unwrap();
+    NodeCredentials::default().with_providers(&machine.path("providers.json"), Path::new("/bin")).unwrap()
+}
+
+#[tokio::test]
+async fn an_image_that_was_pulled_for_a_service_account_is_for_that_account_only() {
+    let mut machine = Machine::new();
+    machine.source = Some(Arc::new(Accounts));
+    machine.state.lock().passwords.insert(PRIVATE.into(), "right".into());
+    let start = || machine.start_with(Settings { credentials: token_provider(&machine), ..machine.settings() });
+    let of = |account: &str| json!({"serviceAccountName": account, "containers": [{"image": PRIVATE}]});
+    start().run(&pod("first", of("owner"))).await;
+
+    let restarted = start();
+    restarted.run(&pod("second", of("owner"))).await;
+    assert_eq!(machine.state.lock().pulls.len(), 1, "the same account needs no pull");
+
+    for (name, account) in [("stranger", "another"), ("anonymous", "")] {
+        restarted.send(&pod(name, of(account)));
+        restarted.expect(name, WAITING, "ImagePullBackOff").await;
+    }
 }
 
 #[tokio::test]

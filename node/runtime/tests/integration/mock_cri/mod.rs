@@ -12,7 +12,7 @@ mod runtime_config;
 mod server;
 mod volumes;
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{convert::Infallible, path::PathBuf, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use futures::TryFutureExt as _;
@@ -20,6 +20,7 @@ use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio_util::sync::{CancellationToken, DropGuard};
+use xebec_client::Recorder;
 use xebec_node::{
     cri::CriRuntime,
     kubelet::{AllocationStore, Kubelet, PodUpdate, Settings},
@@ -39,6 +40,21 @@ async fn wait(what: &str, holds: impl Fn() -> bool) {
         }
     });
     assert!(found.await.is_ok(), "never: {what}");
+}
+
+/// A recorder, and the Events that it has created.
+fn recorder() -> (Recorder, Arc<Mutex<Vec<Value>>>) {
+    let events = Arc::<Mutex<Vec<Value>>>::default();
+    let created = events.clone();
+    let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
+        let created = created.clone();
+        async move {
+            let body = request.into_body().collect_bytes().await.unwrap();
+            created.lock().push(serde_json::from_slice(&body).unwrap());
+            Ok::<_, Infallible>(http::Response::new(axum::body::Body::from(body)))
+        }
+    });
+    (Recorder::start(kube::Client::new(service, "default"), "kubelet", "n", CancellationToken::new()), events)
 }
 
 struct FixedObjects(Objects);
