@@ -35,6 +35,7 @@ pub mod env_file;
 pub mod eviction;
 pub mod extended_resources;
 pub mod files;
+pub mod final_states;
 pub mod firewall;
 pub mod health_reports;
 pub mod host_ports;

@@ -125,7 +125,10 @@ fn waits_to_restart(inputs: &Inputs<'_>, spec: &Spec, found: &Container) -> Opti
     }
     match inputs.worker_state.waiting.get(&spec.name) {
         Some((reason, message)) => Some(waiting(reason, Some(message.clone()))),
-        None => inputs.worker_state.is_superseded(found).then(|| waiting("RestartingAllContainers", None)),
+        None if inputs.worker_state.is_superseded(found) => Some(waiting("RestartingAllContainers", None)),
+        // The agent has killed it to restart it. The API server would take this exit as final, and reject the next run.
+        None if !pod::restarts(inputs.pod, spec, found.exit_code) => Some(not_started(inputs, spec)),
+        None => None,
     }
 }
 

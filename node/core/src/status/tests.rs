@@ -114,6 +114,20 @@ fn a_restarted_container_shows_its_last_end() {
 }
 
 #[test]
+fn a_container_that_restarts_against_its_policy_is_never_shown_as_terminated() {
+    let mut killed = WorkerState::default();
+    killed.history.restarts_due.insert("c".into());
+
+    for (policy, exit_code) in [("OnFailure", 0), ("Never", 143)] {
+        let exited = vec![found("c", 0, State::Exited, exit_code, "")];
+        let status = compute(&test_pod(policy, json!({})), true, exited, &killed);
+
+        assert!(summary(&status).starts_with("Running ContainerCreating x0"), "{}", summary(&status));
+        assert_eq!(json!(status)["containerStatuses"][0]["lastState"]["terminated"]["exitCode"], exit_code);
+    }
+}
+
+#[test]
 fn containers_behind_a_failed_init_container_stay_waiting() {
     let mut pod = test_pod("Never", json!({}));
     let init = json!([{"name": "first", "image": "i"}, {"name": "second", "image": "i"}]);

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use xebec_client::{error_text::with_causes, failure, panics, patch_pod_status};
 use xebec_node_core::{
     device_health::{self, PodHealth},
-    pod,
+    final_states, pod,
     status_patch::{self, is_own},
 };
 
@@ -187,6 +187,8 @@ impl Writer {
             tokio::time::sleep(OVERRULED_PAUSE).await;
         }
 
+        // By the stored status, since the API server has not seen those that a newer one has replaced in the queue.
+        let status = &final_states::keep(observed, &stored.status, status.clone());
         let has_changed = *status != self.written || *extras != self.written_extras;
         let messages_may_differ = is_retry || *extras != self.written_extras;
         if (is_retry || is_overruled || has_changed)
@@ -269,5 +271,25 @@ mod tests {
             reporter.is_idle.subscribe().wait_for(|is_idle| *is_idle).await.unwrap();
             assert_eq!(api.lock().patches.len(), patches, "at revision {revision}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_pod_that_is_initialized_again_reports_its_new_address_and_keeps_the_final_state() {
+        let (api, client) = FakeApi::start();
+        let init = |state: serde_json::Value| json!([{"name": "i", "state": state}]);
+        let stored = json!({
+            "metadata": {"namespace": "d", "name": "p"},
+            "spec": {"restartPolicy": "OnFailure", "initContainers": [{"name": "i"}], "containers": []},
+            "status": {"conditions": [], "initContainerStatuses": init(json!({"terminated": {"exitCode": 0}}))},
+        });
+        api.lock().objects.insert("/api/v1/namespaces/d/pods/p".into(), stored.clone());
+        let pod: Arc<Pod> = Arc::new(serde_json::from_value(stored).unwrap());
+        let reporter = Reporter::spawn(Some(client), &pod, CancellationToken::new());
+
+        let status = json!({"podIP": "10.0.0.2", "initContainerStatuses": init(json!({"running": {}}))});
+        reporter.send(serde_json::from_value(status).unwrap(), Extras::default(), &pod);
+        reporter.is_idle.subscribe().wait_for(|is_idle| *is_idle).await.unwrap();
+
+        assert_eq!(api.lock().patches[0]["status"], json!({"podIP": "10.0.0.2"}));
     }
 }
