@@ -1,6 +1,7 @@
 //! Memory QoS on cgroup v2 (KEP-2570): requests are protected from reclaim, and usage is throttled below the limit.
 //!
-//! A setting that is configured is always written, also with its neutral value: a resize must undo an earlier one.
+//! A setting that is configured is always written, also with its neutral value: a resize must undo an earlier one. One that is
+//! not configured is written only to undo the [leftovers](MemoryQos::leftovers) of an earlier configuration.
 
 use k8s_openapi::api::core::v1::{Container, Pod};
 use xebec_api::typed::enums::QosClass;
@@ -92,6 +93,18 @@ impl MemoryQos {
         Parents { root: with_min(guaranteed.saturating_add(burstable)), burstable: with_min(0) }
     }
 
+    /// The neutral value of each setting that is turned off, but that a cgroup still has. `read` returns one of its files.
+    pub fn leftovers(self, read: impl Fn(&str) -> Option<String>) -> MemoryControls {
+        let is_set = |file: &str, neutral: &str| read(file).is_some_and(|value| value.trim() != neutral);
+        let is_protected = !self.protects_requests && (is_set("memory.min", "0") || is_set("memory.low", "0"));
+        let is_throttled = self.throttling_factor.is_none() && is_set("memory.high", "max");
+
+        MemoryControls {
+            protection: is_protected.then(Protection::default),
+            high_bytes: is_throttled.then_some(UNTHROTTLED),
+        }
+    }
+
     fn controls(self, pod: &Pod, request: i64, limit: Option<i64>) -> MemoryControls {
         let protection = || {
             if QosClass::Guaranteed.is(pod::qos_class(pod)) {
@@ -125,6 +138,18 @@ impl MemoryControls {
             low_bytes: own.low_bytes.max(other.low_bytes),
         });
         Self { protection, high_bytes: self.high_bytes.max(other.high_bytes) }
+    }
+
+    /// These settings, and those of `other` that they leave alone.
+    #[must_use]
+    pub fn or(self, other: Self) -> Self {
+        Self { protection: self.protection.or(other.protection), high_bytes: self.high_bytes.or(other.high_bytes) }
+    }
+
+    /// Leaves `memory.high` alone.
+    #[must_use]
+    pub fn only_protection(self) -> Self {
+        Self { high_bytes: None, ..self }
     }
 
     /// The interface files and their values.
@@ -207,5 +232,16 @@ mod tests {
 
         assert_eq!([text(parents.root), text(parents.burstable)], ["123 23", "0 23"]);
         assert_eq!(parents.root.systemd_properties(), ["MemoryMin=123", "MemoryLow=23"]);
+    }
+
+    #[test]
+    fn only_a_setting_that_is_turned_off_and_still_in_effect_is_a_leftover() {
+        let in_effect = |_: &str| Some("8192\n".to_owned());
+        let neutral = |file: &str| Some(if file == "memory.high" { "max\n" } else { "0\n" }.to_owned());
+        let off = MemoryQos::default();
+
+        assert_eq!(text(off.leftovers(in_effect)), "0 0 max");
+        assert_eq!(text(MemoryQos { protects_requests: true, ..off }.leftovers(in_effect)), "max");
+        assert_eq!([BOTH.leftovers(in_effect), off.leftovers(neutral), off.leftovers(|_| None)].map(text), [""; 3]);
     }
 }

@@ -57,6 +57,11 @@ pub(crate) struct Cgroups {
     protected: parking_lot::Mutex<HashMap<String, Protection>>,
 }
 
+/// Each runtime and driver names a container's cgroup differently, but always with its ID. So does CRI-O its monitor's.
+pub(crate) fn is_of_container(cgroup_name: &str, id: &str) -> bool {
+    cgroup_name.contains(id) && !cgroup_name.contains("conmon")
+}
+
 impl Cgroups {
     pub(crate) fn new(options: CgroupOptions, driver: Driver, root: &str, policy: Policy) -> Self {
         let version = crate::kernel::cgroup_version(&options.mount);
@@ -167,11 +172,13 @@ impl Cgroups {
             return Ok(());
         }
 
+        let leftovers = if applied.contains_key(&name) { MemoryControls::default() } else { self.leftovers(&name) };
+        let written = Config { memory: memory.or(leftovers), ..config };
         match self.driver {
-            Driver::Cgroupfs => self.write(&name, config)?,
+            Driver::Cgroupfs => self.write(&name, written)?,
             Driver::Systemd => {
                 let slice = name.slice();
-                let properties = config.systemd_properties(self.version);
+                let properties = written.systemd_properties(self.version);
                 let command = ["set-property", "--runtime", slice.as_str()].into_iter();
                 self.systemctl(command.chain(properties.iter().map(String::as_str))).await?;
                 if !applied.contains_key(&name) {
@@ -182,6 +189,25 @@ impl Cgroups {
 
         applied.insert(name, config);
         Ok(())
+    }
+
+    /// What undoes the memory QoS that an earlier configuration has left in a cgroup.
+    fn leftovers(&self, name: &Name) -> MemoryControls {
+        let leftovers = self.leftovers_in(&self.dir(&self.hierarchy("memory"), name));
+        // The agent never throttles a cgroup above the pods', so that is the operator's setting.
+        let is_parent = QOS_CLASSES.iter().any(|class| self.root.class(class) == *name);
+        if is_parent { leftovers.only_protection() } else { leftovers }
+    }
+
+    /// Likewise for the container with this ID, whose cgroup the runtime owns.
+    pub(crate) fn container_leftovers(&self, pod: &Pod, id: &str) -> MemoryControls {
+        let mut children = fs::read_dir(self.pod_dir("memory", pod)).into_iter().flatten().flatten();
+        let own = children.find(|child| is_of_container(&child.file_name().to_string_lossy(), id));
+        own.map(|own| self.leftovers_in(&own.path())).unwrap_or_default()
+    }
+
+    fn leftovers_in(&self, dir: &Path) -> MemoryControls {
+        self.policy.memory_qos.leftovers(|file| fs::read_to_string(dir.join(file)).ok())
     }
 
     async fn systemctl(&self, arguments: impl IntoIterator<Item = &str>) -> io::Result<()> {
@@ -385,5 +411,19 @@ mod tests {
         fs::remove_dir_all(dir.path().join("n/burstable/poda")).unwrap();
         cgroups.remove("a").await.unwrap();
         assert_eq!(["n/memory.min", "n/burstable/memory.low"].map(read), ["0"; 2]);
+    }
+
+    #[tokio::test]
+    async fn memory_qos_that_is_turned_off_is_taken_out_of_a_pods_cgroup_and_those_above() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = ["n/memory.min", "n/burstable/memory.low", "n/burstable/poda/memory.high", "n/memory.high"];
+        fs::create_dir_all(dir.path().join("n/burstable/poda")).unwrap();
+        for file in files {
+            fs::write(dir.path().join(file), "8192").unwrap();
+        }
+
+        cgroups(dir.path(), Driver::Cgroupfs).apply(burstable("a")).await.unwrap();
+
+        assert_eq!(files.map(|file| fs::read_to_string(dir.path().join(file)).unwrap()), ["0", "0", "max", "8192"]);
     }
 }

@@ -40,6 +40,8 @@ pub(super) struct Resources {
     refused: String,
     /// The CPUs that each running container was last given, by its ID.
     cpus: HashMap<String, CpuSet>,
+    /// Whether the containers that an earlier agent has started are rid of its memory QoS.
+    has_undone_leftovers: bool,
 }
 
 impl Resources {
@@ -49,6 +51,7 @@ impl Resources {
             predecessors: Vec::new(),
             refused: String::new(),
             cpus: HashMap::new(),
+            has_undone_leftovers: false,
         }
     }
 }
@@ -172,7 +175,27 @@ impl Worker {
     pub(super) async fn enforce_allocation(&mut self, step: &Step) -> Result<(), RuntimeError> {
         let assigned = self.kubelet.place(&step.pod);
         self.pin_containers(step).await?;
-        self.resize_pod(step).await.and(assigned).map_err(|error| RuntimeError::Failed(error.to_string()))
+        self.resize_pod(step).await.and(assigned).map_err(|error| RuntimeError::Failed(error.to_string()))?;
+
+        if !self.resources.has_undone_leftovers {
+            self.undo_leftovers(step).await?;
+            self.resources.has_undone_leftovers = true;
+        }
+        Ok(())
+    }
+
+    /// Takes the memory QoS that has been turned off out of the running containers, which would stay throttled otherwise.
+    async fn undo_leftovers(&self, step: &Step) -> Result<(), RuntimeError> {
+        let Some(cgroups) = self.kubelet.cgroups() else { return Ok(()) };
+        for container in step.actual.containers.iter().filter(|container| container.state == State::Running) {
+            let files = cgroups.container_leftovers(&step.pod, &container.id).files();
+            if !files.is_empty() {
+                let unified = files.into_iter().map(|(file, value)| (file.to_owned(), value)).collect();
+                let update = cri::LinuxContainerResources { unified, ..Default::default() };
+                self.kubelet.settings.runtime.update_container(&container.id, update).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn pin_containers(&mut self, step: &Step) -> Result<(), RuntimeError> {

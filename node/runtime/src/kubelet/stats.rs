@@ -12,6 +12,7 @@ use xebec_node_core::{pod, validate::path_component};
 
 use super::Kubelet;
 use crate::{
+    cgroups::is_of_container,
     machine,
     runtime::{ContainerStats, RuntimeError},
     stats::{
@@ -87,10 +88,9 @@ impl Kubelet {
             let cgroups = self.cgroups()?;
             CgroupStats::read(|controller| cgroups.pod_dir(controller, &pod).join(name))
         };
-        // Each runtime and driver names a container's cgroup differently, but always with its ID. So does CRI-O its monitor's.
         let child = |id: &str| {
             let mut names = dirs.iter().filter_map(|dir| dir.file_name()?.to_str());
-            let name = names.find(|name| name.contains(id) && !name.contains("conmon"));
+            let name = names.find(|name| is_of_container(name, id));
             (format!("{path}/{}", name.unwrap_or(id)), name.and_then(read))
         };
 

@@ -5,9 +5,9 @@ use std::fs;
 use serde_json::json;
 use xebec_node::{cgroups::CgroupOptions, kubelet::Settings, runtime::Runtime};
 use xebec_node_core::cgroup::{Driver, Limits};
-use xebec_proto::cri::CgroupDriver;
+use xebec_proto::cri::{CgroupDriver, UpdateContainerResourcesRequest};
 
-use crate::mock_cri::{Machine, pod};
+use crate::mock_cri::{Machine, pod, wait};
 
 #[tokio::test]
 async fn only_the_two_required_conditions_decide_readiness() {
@@ -50,6 +50,31 @@ async fn the_cgroup_driver_comes_from_the_rpc_then_the_flag_then_the_verbose_sta
 
         assert_eq!(machine.sandbox("p").linux.unwrap().cgroup_parent, expected);
     }
+}
+
+#[tokio::test]
+async fn a_running_container_is_no_longer_throttled_once_memory_qos_is_turned_off() {
+    let machine = Machine::new();
+    fs::write(machine.path("cgroup.controllers"), "").unwrap();
+    let cgroups = CgroupOptions {
+        mount: machine.path(""),
+        systemd_root: None,
+        driver: Some(Driver::Cgroupfs),
+        all_pods: Limits::weighted(1000),
+        pod_pids: None,
+        systemctl: "true".into(),
+    };
+    let start = || machine.start_with(Settings { cgroups: Some(cgroups.clone()), ..machine.settings() });
+    start().run(&pod("p", json!({}))).await;
+
+    fs::create_dir(machine.path("n/besteffort/podp/c1")).unwrap();
+    fs::write(machine.path("n/besteffort/podp/c1/memory.high"), "8192").unwrap();
+    let restarted = start();
+    restarted.send(&pod("p", json!({})));
+
+    let updates = || machine.state.lock().sent::<UpdateContainerResourcesRequest>("UpdateContainerResources");
+    wait("the container is updated", || !updates().is_empty()).await;
+    assert_eq!(json!(updates().remove(0).linux.unwrap().unified), json!({"memory.high": "max"}));
 }
 
 #[tokio::test]
