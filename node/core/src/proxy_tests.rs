@@ -306,3 +306,26 @@ fn a_takeover_keeps_the_affinity_sets_that_are_still_needed() {
         text.lines().filter(|line| line.starts_with("delete") || line.starts_with("flush set")).collect();
     assert_eq!(deleted, ["delete set ip xebec-proxy old", "delete chain ip xebec-proxy old"]);
 }
+
+#[test]
+fn the_longest_names_fit_into_the_kernels_limit_and_stay_apart() {
+    let long = "x".repeat(63);
+    let ports = [1, 2].map(|last| json!({"name": format!("{}{last}", &long[1..]), "port": 65_530 + last}));
+    let spec = json!({"clusterIP": "fd00::1", "sessionAffinity": "ClientIP", "ports": ports});
+    let service: Service =
+        serde_json::from_value(json!({"metadata": {"namespace": long, "name": long}, "spec": spec})).unwrap();
+    let slice: EndpointSlice = serde_json::from_value(json!({
+        "metadata": {"namespace": long, "labels": {"kubernetes.io/service-name": long}},
+        "addressType": "IPv6",
+        "ports": ports,
+        "endpoints": [{"addresses": ["fd00:1111:2222:3333:4444:5555:6666:7777"]}],
+    }))
+    .unwrap();
+
+    let options = Options::<std::net::Ipv6Addr> { node_name: "n1".into(), cluster_cidr: None, served_here: Vec::new() };
+    let rules = options.render(&options.service_ports(None, [&service], [&slice]), &[]);
+
+    assert_eq!(rules.chains.keys().filter(|name| name.starts_with("cluster-")).count(), 2);
+    assert_eq!(rules.sets.len(), 2);
+    assert!(rules.chains.keys().chain(rules.sets.keys()).all(|name| name.len() <= 255));
+}

@@ -15,6 +15,10 @@ use crate::{kernel::set_sysctl, process};
 const SETTINGS_DIR: &str = "/proc/sys/net/netfilter";
 /// kube-proxy's `--conntrack-min`.
 const ENTRIES_MIN: u64 = 131_072;
+/// The default of `--conntrack-max-per-core`.
+pub(crate) const ENTRIES_PER_CORE: u64 = 32_768;
+/// kube-proxy's bound on the size that follows from the CPUs. A larger table would take much of a large machine's memory.
+const ENTRIES_MAX: u64 = 1 << 20;
 /// kube-proxy's, in seconds. By the kernel's 60 s, a half-closed connection loses its NAT before a late response.
 const TIMEOUTS: [(&str, &str); 2] =
     [("nf_conntrack_tcp_timeout_close_wait", "3600"), ("nf_conntrack_tcp_timeout_established", "86400")];
@@ -29,11 +33,17 @@ pub(crate) fn tune(entries_per_core: u64) {
     // The size is only ever raised, and can be set only in the host's own network namespace.
     let path = dir.join("nf_conntrack_max");
     let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
-    let wanted = entries_per_core.saturating_mul(cores).max(ENTRIES_MIN);
+    let wanted = table_size(entries_per_core, cores);
     let current = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse::<u64>().ok());
     if entries_per_core > 0 && current.is_some_and(|current| current < wanted) {
         set_sysctl(&path, &wanted.to_string());
     }
+}
+
+/// An operator who asks for more than the default gets it.
+fn table_size(entries_per_core: u64, cores: u64) -> u64 {
+    let entries = entries_per_core.saturating_mul(cores).max(ENTRIES_MIN);
+    if entries_per_core > ENTRIES_PER_CORE { entries } else { entries.min(ENTRIES_MAX) }
 }
 
 pub(crate) async fn list_udp<A: Family>() -> io::Result<String> {
@@ -94,5 +104,16 @@ async fn delete(mut conntrack: Command) -> io::Result<()> {
         // It also exits with an error when there was nothing to delete.
         Err(error) if error.kind() != io::ErrorKind::Other => Err(error),
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_size_of_the_table_stops_growing_with_the_cores() {
+        assert_eq!([1, 8, 256].map(|cores| table_size(ENTRIES_PER_CORE, cores)), [131_072, 262_144, 1_048_576]);
+        assert_eq!(table_size(65_536, 64), 4_194_304);
     }
 }

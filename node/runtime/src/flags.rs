@@ -255,7 +255,7 @@ pub struct Flags {
     #[arg(long, value_name = "PORT", default_value_t = 10256)]
     pub proxy_healthz_port: u16,
     /// Least size of the kernel's connection tracking table, for each CPU; 0 leaves the size alone.
-    #[arg(long, value_name = "N", default_value_t = 32_768)]
+    #[arg(long, value_name = "N", default_value_t = crate::conntrack::ENTRIES_PER_CORE)]
     pub conntrack_max_per_core: u64,
     /// A domain that cluster DNS forwards to servers of its own, such as `corp.example=10.0.0.2+10.0.0.3`. Repeatable.
     #[arg(long, value_name = "DOMAIN=SERVERS")]

@@ -9,6 +9,9 @@ use super::{Endpoint, Family, Options, Ruleset, ServicePort};
 
 /// The packet mark that asks for masquerading (kube-proxy's `--iptables-masquerade-bit` 14).
 const MASQUERADE_MARK: &str = "0x4000";
+/// The part of a port's name in the names of its chains and sets. With an IPv6 endpoint those stay within the kernel's 255 bytes,
+/// beyond which it would reject the whole transaction.
+const PORT_NAME_BYTES_MAX: usize = 180;
 
 pub(super) fn render<A: Family>(options: &Options<A>, ports: &[ServicePort<A>], node_port_ranges: &[IpNet]) -> Ruleset {
     let mut rules = Ruleset::new::<A>();
@@ -193,8 +196,8 @@ fn balance<A: Family>(rules: &mut Ruleset, port: &ServicePort<A>, chain: &str, e
     }
 }
 
-/// A short hash keeps names apart should two differ only in characters that names cannot have (FNV-1a, 32 bits).
+/// A short hash keeps names apart should two differ only in what is cut off, or in characters that names cannot have (FNV-1a, 32 bits).
 fn suffix<A: Family>(port: &ServicePort<A>) -> String {
     let hash = port.name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
-    format!("{hash:08x}-{}", port.name)
+    format!("{hash:08x}-{}", &port.name[..port.name.floor_char_boundary(PORT_NAME_BYTES_MAX)])
 }

@@ -47,7 +47,7 @@ pub struct Proxy {
     /// Absent in a cluster without IPv6.
     pub ipv6: Option<Options<Ipv6Addr>>,
     pub node_port_ranges: Vec<IpNet>,
-    /// Has this node, for its zone.
+    /// Has this node, for its zone and its addresses.
     pub nodes: Cache<Node>,
     pub health: HealthServers,
     /// `None` leaves the settings of connection tracking alone.
@@ -56,6 +56,11 @@ pub struct Proxy {
 
 fn zone(node: &Node) -> Option<&str> {
     node.metadata.labels.as_ref()?.get(ZONE_LABEL).map(String::as_str)
+}
+
+/// What the proxy reads of its Node: the zone for topology hints, and the addresses for the node ports at 127.0.0.1.
+fn inputs(node: &Node) -> (Option<&str>, Vec<IpAddr>) {
+    (zone(node), Peer::of(node).addresses)
 }
 
 impl Proxy {
@@ -154,10 +159,29 @@ impl Proxy {
 
         let name = self.ipv4.node_name.clone();
         self.nodes.on_change(move |change| {
-            if change.key.name == name && change.old.as_deref().and_then(zone) != change.new.as_deref().and_then(zone) {
+            if change.key.name == name && change.old.as_deref().map(inputs) != change.new.as_deref().map(inputs) {
                 of_node.notify_one();
             }
         });
         changed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_new_address_of_the_node_concerns_the_proxy_and_a_heartbeat_does_not() {
+        let node = |address: &str, version: &str| -> Node {
+            let status = json!({"addresses": [{"type": "InternalIP", "address": address}]});
+            serde_json::from_value(json!({"metadata": {"resourceVersion": version}, "status": status})).unwrap()
+        };
+        let old = node("192.0.2.1", "1");
+
+        assert_eq!(inputs(&old), inputs(&node("192.0.2.1", "2")));
+        assert_ne!(inputs(&old), inputs(&node("192.0.2.2", "2")));
     }
 }
