@@ -46,7 +46,7 @@ pub(crate) struct PodCgroup<'a> {
 pub(crate) struct Cgroups {
     pub(crate) options: CgroupOptions,
     pub(crate) policy: Policy,
-    driver: Driver,
+    pub(crate) driver: Driver,
     version: Version,
     root: Name,
     /// What has been written, so that nothing is written twice.

@@ -193,7 +193,7 @@ pub fn effective(flags: &Flags) -> Value {
     let settings = json!({
         "address": flags.address,
         "allowedUnsafeSysctls": flags.allowed_unsafe_sysctls,
-        "cgroupDriver": flags.cgroup_driver.map(|driver| if driver == Driver::Systemd { "systemd" } else { "cgroupfs" }),
+        "cgroupDriver": flags.cgroup_driver.map(Driver::as_str),
         "cgroupRoot": flags.cgroup_root,
         "clusterDNS": flags.cluster_dns,
         "clusterDomain": flags.cluster_domain,

@@ -23,6 +23,16 @@ pub enum Driver {
     Systemd,
 }
 
+impl Driver {
+    /// Its name in flags and in a `KubeletConfiguration`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Cgroupfs => "cgroupfs",
+            Self::Systemd => "systemd",
+        }
+    }
+}
+
 impl FromStr for Driver {
     type Err = String;
 

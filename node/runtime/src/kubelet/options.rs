@@ -48,6 +48,11 @@ impl Kubelet {
         self.detected.get()?.cgroups.as_ref()
     }
 
+    /// `None` until the runtime has responded, and for a kubelet that manages no cgroups.
+    pub(crate) async fn cgroup_driver(&self) -> Option<Driver> {
+        Some(self.detected().await.ok()?.cgroups.as_ref()?.driver)
+    }
+
     pub(super) fn host_ip(&self) -> String {
         self.settings.node_ip.to_string()
     }

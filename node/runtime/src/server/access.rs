@@ -1,4 +1,4 @@
-//! The permission that each kubelet request needs.
+//! The permission that each kubelet request needs, and the methods that each path takes.
 
 use http::Method;
 use k8s_openapi::api::authorization::v1::ResourceAttributes;
@@ -58,6 +58,17 @@ impl Permission {
     }
 }
 
+/// The `Allow` header of the response 405, if the path is served but not with this method.
+pub(crate) fn other_methods(method: &Method, path: &[&str]) -> Option<&'static str> {
+    let allowed = match *path.first()? {
+        "attach" | "exec" | "logs" | "portForward" => "GET, POST",
+        "configz" | "containerLogs" | "metrics" | "pods" | "runningpods" | "stats" => "GET",
+        "healthz" | "livez" | "readyz" => "GET",
+        _ => return None,
+    };
+    allowed.split(", ").all(|name| name != method.as_str()).then_some(allowed)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -82,5 +93,14 @@ mod tests {
         assert_eq!(Permission::of(&Method::GET, &["exec", "a", "p", "c"]), create);
         let stats = Some(Permission { verb: "get", subresource: "stats" });
         assert_eq!(Permission::of(&Method::GET, &["stats", "summary"]), stats);
+    }
+
+    #[test]
+    fn a_path_that_is_served_names_its_methods_to_a_request_with_another() {
+        assert_eq!(other_methods(&Method::POST, &["containerLogs", "a", "p", "c"]), Some("GET"));
+        assert_eq!(other_methods(&Method::DELETE, &["logs"]), Some("GET, POST"));
+        assert_eq!(other_methods(&Method::POST, &["logs"]), None);
+        assert_eq!(other_methods(&Method::GET, &["stats", "absent"]), None);
+        assert_eq!(other_methods(&Method::DELETE, &["absent"]), None);
     }
 }

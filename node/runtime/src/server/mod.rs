@@ -35,6 +35,7 @@ use xebec_client::{
     delegation::Reviewer,
     error_text::{server_message, with_causes},
 };
+use xebec_node_core::cgroup::Driver;
 use xebec_pki::{CertificateSummary, Identity, ServerTls, server_config};
 
 pub(crate) use self::node_logs::LogAccess;
@@ -259,8 +260,8 @@ async fn answer(
             let is_brief = pairs.iter().any(|(name, value)| name == "only_cpu_and_memory" && value == "true");
             stats_response(context.stats.summary(&context.kubelet, is_brief).await.map(|summary| json(&summary)))
         }
-        (&Method::GET, ["configz"]) => json(&serde_json::json!({"kubeletconfig": context.config})),
-        (&Method::GET, ["logs", rest @ ..]) => {
+        (&Method::GET, ["configz"]) => json(&configz(&context.config, context.kubelet.cgroup_driver().await)),
+        (&Method::GET | &Method::POST, ["logs", rest @ ..]) => {
             context.node_logs.serve(rest, request.uri().query().unwrap_or_default()).await
         }
         (&Method::GET, ["pods"]) => metrics::pods(&context.kubelet.pods()),
@@ -278,8 +279,26 @@ async fn answer(
             let target = [namespace.to_string(), pod.to_string(), String::new()];
             stream::serve(context.kubelet.clone(), "portForward", target, request).await
         }
-        _ => plain(StatusCode::NOT_FOUND, "404 page not found"),
+        (method, path) => not_served(method, path),
     }
+}
+
+fn not_served(method: &Method, path: &[&str]) -> Response<Body> {
+    let Some(allowed) = access::other_methods(method, path) else {
+        return plain(StatusCode::NOT_FOUND, "404 page not found");
+    };
+    let mut response = plain(StatusCode::METHOD_NOT_ALLOWED, "405 method not allowed");
+    response.headers_mut().insert(header::ALLOW, header::HeaderValue::from_static(allowed));
+    response
+}
+
+/// The configuration with the cgroup driver in use, which the runtime chooses rather than the flag.
+fn configz(config: &serde_json::Value, driver: Option<Driver>) -> serde_json::Value {
+    let mut config = config.clone();
+    if let Some(driver) = driver {
+        config["cgroupDriver"] = driver.as_str().into();
+    }
+    serde_json::json!({"kubeletconfig": config})
 }
 
 fn health(stalled_loop: Option<&str>) -> Response<Body> {
@@ -325,5 +344,12 @@ mod tests {
         let pairs = super::query_pairs("command=sh&command=-c&command=echo+a%26b&tty");
         let values: Vec<&str> = pairs.iter().map(|(_, value)| value.as_str()).collect();
         assert_eq!(values, ["sh", "-c", "echo a&b", ""]);
+    }
+
+    #[test]
+    fn configz_shows_the_cgroup_driver_that_the_runtime_has_chosen() {
+        let flags = serde_json::json!({"cgroupDriver": "cgroupfs"});
+        let shown = |driver| super::configz(&flags, driver)["kubeletconfig"]["cgroupDriver"].clone();
+        assert_eq!([shown(Some(super::Driver::Systemd)), shown(None)], ["systemd", "cgroupfs"]);
     }
 }
