@@ -69,6 +69,21 @@ pub fn collect(
     ids
 }
 
+/// The warning for a file system that stays above the high threshold although `freed_bytes` of images are removed.
+pub fn shortage(policy: Policy, size_bytes: u64, free_bytes: u64, freed_bytes: u64) -> Option<String> {
+    let used_bytes = size_bytes.saturating_sub(free_bytes).saturating_sub(freed_bytes);
+    let used_percent = used_bytes.saturating_mul(100).checked_div(size_bytes)?;
+    if used_percent <= u64::from(policy.high_percent) {
+        return None;
+    }
+
+    let gibibytes = size_bytes as f64 / f64::from(1 << 30);
+    Some(format!(
+        "The image file system is {used_percent}% full of {gibibytes:.1} GiB, and no further image can be removed; \
+         enlarge it, or delete other files on it"
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -106,5 +121,15 @@ mod tests {
 
         let images = [(0, None), (0, Some(4)), (0, Some(5)), (6, None), (20, None)];
         assert_eq!(images.map(is_expired), [true, true, false, false, false]);
+    }
+
+    #[test]
+    fn a_disk_that_stays_full_is_reported_with_its_size_and_a_remedy() {
+        const GIB: u64 = 1 << 30;
+        let policy = Policy { high_percent: 85, low_percent: 80 };
+
+        let message = shortage(policy, 20 * GIB, 0, GIB).unwrap();
+        assert!(message.contains("95% full of 20.0 GiB") && message.contains("enlarge it"), "{message}");
+        assert_eq!([shortage(policy, 20 * GIB, 0, 4 * GIB), shortage(policy, 0, 0, 0)], [None, None]);
     }
 }

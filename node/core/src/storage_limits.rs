@@ -35,7 +35,7 @@ pub fn exceeded(pod: &Pod, volumes: &BTreeMap<String, i64>, containers: &BTreeMa
         total += if source.medium.as_deref().unwrap_or_default().is_empty() { *used } else { 0 };
     }
 
-    for container in &pod::spec(pod).containers {
+    for container in pod::long_running_containers(pod) {
         let limit = resources::own_limit(&container.resources, RESOURCE);
         let used = containers.get(&container.name).copied().unwrap_or(0);
         if let Some(limit) = limit.filter(|limit| used > resources::whole_value(limit)) {
@@ -51,4 +51,23 @@ pub fn exceeded(pod: &Pod, volumes: &BTreeMap<String, i64>, containers: &BTreeMa
         "Pod ephemeral local storage usage exceeds the total limit of containers {}.",
         resources::binary_quantity(limit).0
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_sidecar_is_held_to_its_own_limit_of_local_storage() {
+        let limited = |amount: &str| json!({"limits": {"ephemeral-storage": amount}});
+        let spec = json!({"initContainers": [{"name": "side", "restartPolicy": "Always", "resources": limited("1Ki")}],
+            "containers": [{"name": "main", "resources": limited("1Gi")}]});
+        let pod: Pod = serde_json::from_value(json!({"spec": spec})).unwrap();
+        let verdict = |bytes: i64| exceeded(&pod, &BTreeMap::new(), &BTreeMap::from([("side".to_owned(), bytes)]));
+
+        assert_eq!(verdict(1024), None);
+        assert!(verdict(1025).unwrap().starts_with("Container side exceeded"));
+    }
 }

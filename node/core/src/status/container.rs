@@ -33,6 +33,9 @@ pub(super) fn status(inputs: &Inputs<'_>, spec: &Spec) -> ContainerStatus {
     };
     let Some(found) = inputs.actual.newest(&spec.name) else {
         let last_state = old.and_then(|old| old.last_state.clone());
+        if pod::runs_to_completion(inputs.pod, spec) && is_past_initialization(inputs) {
+            return ContainerStatus { state: Some(completed_unobserved()), ready: true, last_state, ..status };
+        }
         return ContainerStatus { state: Some(not_started(inputs, spec)), last_state, ..status };
     };
 
@@ -140,6 +143,24 @@ fn has_initialized(inputs: &Inputs<'_>) -> bool {
     };
     pod::init_containers(inputs.pod).iter().all(is_done)
         || pod::spec(inputs.pod).containers.iter().any(|spec| newest(spec).is_some())
+}
+
+/// Whether the newest sandbox has a regular container. No init container runs there any more.
+fn is_past_initialization(inputs: &Inputs<'_>) -> bool {
+    let Some(sandbox) = inputs.actual.sandboxes.first() else { return false };
+    let mains = &pod::spec(inputs.pod).containers;
+    let mut created = mains.iter().filter_map(|spec| inputs.actual.newest_in(&spec.name, &sandbox.id));
+    created.any(|found| !inputs.worker_state.is_superseded(found))
+}
+
+/// The end of an init container that was removed from the runtime, if no stored status has it. A static pod has none.
+fn completed_unobserved() -> ContainerState {
+    let terminated = ContainerStateTerminated {
+        reason: Some("Completed".into()),
+        message: Some("The init container is no longer in the runtime, and the pod is initialized".into()),
+        ..Default::default()
+    };
+    ContainerState { terminated: Some(terminated), ..Default::default() }
 }
 
 fn waiting(reason: &str, message: Option<String>) -> ContainerState {

@@ -139,6 +139,20 @@ fn containers_behind_a_failed_init_container_stay_waiting() {
 }
 
 #[test]
+fn a_removed_init_container_has_completed_unless_its_sandbox_is_initialized_again() {
+    let mut pod = test_pod("Always", json!({}));
+    pod.spec.as_mut().unwrap().init_containers = serde_json::from_value(json!([{"name": "init"}])).unwrap();
+    let state = |main: Container| {
+        json!(compute(&pod, true, vec![main], &WorkerState::default()))["initContainerStatuses"][0]["state"].take()
+    };
+
+    assert_eq!(state(found("c", 0, State::Running, 0, ""))["terminated"]["exitCode"], 0);
+
+    let of_former_sandbox = Container { sandbox_id: "former".into(), ..found("c", 0, State::Exited, 137, "") };
+    assert_eq!(state(of_former_sandbox)["waiting"]["reason"], "PodInitializing");
+}
+
+#[test]
 fn an_init_container_that_succeeded_at_its_second_attempt_is_not_in_back_off() {
     let mut pod = test_pod("Always", json!({}));
     pod.spec.as_mut().unwrap().init_containers = serde_json::from_value(json!([{"name": "init"}])).unwrap();

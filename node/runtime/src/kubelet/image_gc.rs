@@ -98,14 +98,11 @@ pub(super) async fn remove_all_unused(kubelet: &Kubelet) -> Result<(), RuntimeEr
 async fn free_space(kubelet: &Kubelet, policy: Policy, unused: Vec<Unused>) -> Result<(), RuntimeError> {
     let Some(path) = kubelet.settings.runtime.image_dir().await? else { return Ok(()) };
     let (size, free) = machine::disk(&path);
-    let ids = image_gc::collect(policy, size, free, unused, kubelet.settings.clock.now());
+    let ids = image_gc::collect(policy, size, free, unused.clone(), kubelet.settings.clock.now());
 
-    let used_percent = size.saturating_sub(free) * 100 / size.max(1);
-    if ids.is_empty() && used_percent > policy.high_percent.into() {
-        kubelet.node_warning(
-            "FreeDiskSpaceFailed",
-            format!("The image file system is {used_percent}% full, and no image can be removed"),
-        );
+    let freed: u64 = unused.iter().filter(|image| ids.contains(&image.id)).map(|image| image.size_bytes).sum();
+    if let Some(message) = image_gc::shortage(policy, size, free, freed) {
+        kubelet.node_warning("FreeDiskSpaceFailed", message);
     }
 
     remove(kubelet, ids, "space").await

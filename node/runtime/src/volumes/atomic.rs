@@ -4,7 +4,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
-    os::unix::fs::{PermissionsExt, chown, symlink},
+    os::unix::fs::{PermissionsExt, chown, lchown, symlink},
     path::Path,
 };
 
@@ -36,7 +36,7 @@ pub(super) fn write(root: &Path, files: &Files, owners: &BTreeMap<String, u32>, 
     };
 
     // Also without a change, since the agent may have been killed after the rename.
-    link_visible_names(root, files)?;
+    link_visible_names(root, files, owners)?;
     for entry in fs::read_dir(root)? {
         let entry = entry?;
         if entry.file_name().to_string_lossy().starts_with("..2") && entry.file_name() != current {
@@ -64,7 +64,7 @@ fn write_version(dir: &Path, files: &Files, owners: &BTreeMap<String, u32>, grou
     Ok(())
 }
 
-fn link_visible_names(root: &Path, files: &Files) -> io::Result<()> {
+fn link_visible_names(root: &Path, files: &Files, owners: &BTreeMap<String, u32>) -> io::Result<()> {
     let wanted: BTreeSet<&str> = files.keys().filter_map(|path| path.split('/').next()).collect();
     for entry in fs::read_dir(root)? {
         let name = entry?.file_name();
@@ -78,7 +78,11 @@ fn link_visible_names(root: &Path, files: &Files) -> io::Result<()> {
     for name in wanted {
         let link = root.join(name);
         if fs::symlink_metadata(&link).is_err() {
-            symlink(Path::new(DATA).join(name), link)?;
+            symlink(Path::new(DATA).join(name), &link)?;
+            // A program may check who owns its token without following the link.
+            if let Some(owner) = owners.get(name) {
+                lchown(&link, Some(*owner), None)?;
+            }
         }
     }
     Ok(())
@@ -125,5 +129,22 @@ mod tests {
 
         assert_eq!(["old", "tls", "new/file"].map(|name| dir.path().join(name).exists()), [false, true, true]);
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 4);
+    }
+
+    #[test]
+    fn the_link_to_a_file_has_the_owner_of_that_file() {
+        use std::os::unix::fs::MetadataExt as _;
+
+        if !xebec_machine::skip::has_root("changing a file's owner") {
+            return;
+        }
+        let dir = tempfile::tempdir().unwrap();
+        let files =
+            ["token", "ca.crt"].map(|path| (path.to_owned(), File { content: b"x".into(), mode: 0o600 })).into();
+
+        write(dir.path(), &files, &BTreeMap::from([("token".to_owned(), 1000)]), None).unwrap();
+
+        let owner = |name: &str| fs::symlink_metadata(dir.path().join(name)).unwrap().uid();
+        assert_eq!(["token", "ca.crt"].map(owner), [1000, 0]);
     }
 }

@@ -92,7 +92,9 @@ fn open(volume: &Path, part: &str, missing: Missing) -> io::Result<File> {
 
     let root = volume.canonicalize()?;
     let path = root.join(part);
-    let existing = path.ancestors().find(|ancestor| missing == Missing::Fail || ancestor.exists()).unwrap_or(&root);
+    // Not `exists`: with `fs.protected_symlinks`, even root may not follow the link to a token that the pod's user owns.
+    let is_present = |ancestor: &&Path| missing == Missing::Fail || ancestor.symlink_metadata().is_ok();
+    let existing = path.ancestors().find(is_present).unwrap_or(&root);
     let resolved = existing.canonicalize()?;
 
     let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
