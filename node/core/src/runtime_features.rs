@@ -66,6 +66,18 @@ impl RuntimeFeatures {
     }
 }
 
+/// A runtime's version for its Node. Programs parse that as a semantic version, so a suffix such as Debian's `~ds1` is cut off.
+pub fn semantic_version(reported: &str) -> &str {
+    let version = reported.trim_start_matches('v');
+    let suffix = version.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
+    let numbers = &version[..version.len() - suffix.len()];
+
+    let is_semantic = numbers.split('.').count() == 3
+        && suffix.starts_with(['-', '+'])
+        && suffix.chars().all(|c| c.is_ascii_alphanumeric() || "-+.".contains(c));
+    if is_semantic || numbers.is_empty() { version } else { numbers.trim_end_matches('.') }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -78,5 +90,14 @@ mod tests {
             let features = RuntimeFeatures::of_version("containerd", version);
             assert_eq!([features.image_volumes, features.image_sub_paths], expected, "{version}");
         }
+    }
+
+    #[test]
+    fn a_runtimes_version_keeps_only_a_semantic_suffix() {
+        let reported = ["1.6.20~ds1", "v2.1.4", "2.0.0-rc.1+k3s1", "1.7.24-1~deb12", "1.7.2.m", "unknown"];
+        assert_eq!(
+            reported.map(semantic_version),
+            ["1.6.20", "2.1.4", "2.0.0-rc.1+k3s1", "1.7.24", "1.7.2", "unknown"]
+        );
     }
 }

@@ -11,12 +11,7 @@ const VOLUME_SOURCES: &str =
 /// Paths below `spec`, without list indexes. `=value` limits an entry to one value, and a final `*` stands for any text.
 const POD_FIELDS: [&str; 2] = ["resources.claims", "securityContext.windowsOptions.hostProcess=true"];
 /// Likewise, below a container of any kind.
-const CONTAINER_FIELDS: [&str; 4] = [
-    "lifecycle.postStart.tcpSocket",
-    "lifecycle.preStop.tcpSocket",
-    "lifecycle.stopSignal",
-    "securityContext.windowsOptions.hostProcess=true",
-];
+const CONTAINER_FIELDS: [&str; 2] = ["lifecycle.stopSignal", "securityContext.windowsOptions.hostProcess=true"];
 
 /// The first unsupported field that a pod sets, such as `spec.volumes.iscsi`. Ephemeral containers are left to [`of_container`].
 pub fn of_pod(pod: &Pod) -> Option<String> {

@@ -66,12 +66,6 @@ const KNOWN: &[Known] = &[
         matches: |path, _, _| path.starts_with(ENDED_RESOURCES),
     },
     Known {
-        row: "`containerRuntimeVersion` keeps a distribution's suffix",
-        matches: |path, ours, stock| {
-            path.ends_with(".containerRuntimeVersion") && ours.starts_with(&format!("{stock}~"))
-        },
-    },
-    Known {
         row: "The kubelet's port authorizes a request before it looks at its path",
         matches: |path, ours, stock| {
             path.starts_with("access./absent") && ["401", "403"].contains(&ours) && stock == "404"

@@ -12,7 +12,11 @@ use std::{
 
 use async_trait::async_trait;
 use tonic::Code;
-use xebec_node_core::{actual::Actual, labels, runtime_features::RuntimeFeatures};
+use xebec_node_core::{
+    actual::Actual,
+    labels,
+    runtime_features::{RuntimeFeatures, semantic_version},
+};
 use xebec_proto::cri::{self, image_service_client::ImageServiceClient, runtime_service_client::RuntimeServiceClient};
 
 use crate::{
@@ -154,7 +158,7 @@ impl Runtime for CriRuntime {
     async fn version(&self) -> Result<String, RuntimeError> {
         let response =
             operation("version", CALL_TIMEOUT, self.runtime.clone().version(cri::VersionRequest::default())).await?;
-        Ok(format!("{}://{}", response.runtime_name, response.runtime_version.trim_start_matches('v')))
+        Ok(format!("{}://{}", response.runtime_name, semantic_version(&response.runtime_version)))
     }
 
     async fn not_ready(&self) -> Result<Option<String>, RuntimeError> {

@@ -93,6 +93,9 @@ impl Hook {
             tokio::time::sleep(Duration::from_secs(u64::try_from(sleep.seconds).unwrap_or(0)).min(limit)).await;
         } else if let Some(get) = &self.handler.http_get {
             self.kubelet.host.call_http_hook(self, get, limit).await?;
+        } else if self.handler.tcp_socket.is_some() {
+            // The API accepts it for old manifests, and says that it fails when it is run.
+            return Err(HookError("a hook cannot be a tcpSocket; use exec, httpGet or sleep".into()));
         }
 
         Ok(())

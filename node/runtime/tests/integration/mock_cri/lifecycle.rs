@@ -1,10 +1,10 @@
 //! Starts, probes, termination and eviction.
 
 use serde_json::json;
-use xebec_node::kubelet::PodUpdate;
+use xebec_node::kubelet::{PodUpdate, Settings};
 use xebec_proto::cri;
 
-use crate::mock_cri::{Machine, pod, wait};
+use crate::mock_cri::{Machine, pod, recorder, wait};
 
 #[tokio::test]
 async fn a_container_that_cannot_start_backs_off() {
@@ -204,6 +204,20 @@ async fn a_failed_post_start_hook_stops_its_container_by_the_ordinary_path() {
 
     agent.expect("p", "/containerStatuses/0/state/waiting/reason", "CrashLoopBackOff").await;
     assert_eq!(machine.state.lock().execs[..2], [["start"], ["stop"]]);
+}
+
+#[tokio::test]
+async fn a_tcp_socket_hook_fails_when_it_is_due_and_its_pod_runs_until_then() {
+    let machine = Machine::new();
+    let (recorder, events) = recorder();
+    let agent = machine.start_with(Settings { recorder: Some(recorder), ..machine.settings() });
+    let pod = pod("p", json!({"containers": [{"lifecycle": {"preStop": {"tcpSocket": {"port": 80}}}}]}));
+
+    agent.run(&pod).await;
+    agent.delete(&pod).await;
+
+    wait("the hook is reported", || events.lock().iter().any(|event| event["reason"] == "FailedPreStopHook")).await;
+    assert_eq!(machine.state.lock().stops.len(), 1);
 }
 
 #[tokio::test]

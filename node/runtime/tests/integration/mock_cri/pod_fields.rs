@@ -40,7 +40,7 @@ const NOT_THE_NODES: &str = "affinity automountServiceAccountToken nodeName pree
     fsGroupChangePolicy windowsOptions";
 
 /// Fields whose effect needs time or a server that this test lacks.
-const OUT_OF_REACH: [&str; 13] = [
+const OUT_OF_REACH: [&str; 14] = [
     // See the tests of `kubelet::pod_key`.
     "PodCertificateProjection.keyType",
     // See the tests of `dra`.
@@ -51,6 +51,7 @@ const OUT_OF_REACH: [&str; 13] = [
     "Probe.grpc",
     "Probe.tcpSocket",
     "LifecycleHandler.sleep",
+    "LifecycleHandler.tcpSocket",
     "PodSpec.imagePullSecrets",
     // See the tests of `kubelet::http_get` and `volumes`.
     "HTTPGetAction.scheme",
