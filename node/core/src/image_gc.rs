@@ -77,7 +77,7 @@ pub fn shortage(policy: Policy, size_bytes: u64, free_bytes: u64, freed_bytes: u
         return None;
     }
 
-    let gibibytes = size_bytes as f64 / f64::from(1 << 30);
+    let gibibytes = size_bytes as f64 / f64::from(1_u32 << 30);
     Some(format!(
         "The image file system is {used_percent}% full of {gibibytes:.1} GiB, and no further image can be removed; \
          enlarge it, or delete other files on it"
