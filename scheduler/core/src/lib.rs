@@ -104,3 +104,5 @@ mod scale_tests;
 mod score_tests;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod volume_tests;

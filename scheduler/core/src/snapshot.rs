@@ -47,7 +47,8 @@ pub struct Snapshot {
     /// By namespace.
     pub(crate) services: OrdMap<Arc<str>, Services>,
     pub(crate) budgets: Budgets,
-    pub(crate) storage: Storage,
+    /// Behind one pointer, since each attempt clones it several times, also for a pod without volumes.
+    pub(crate) storage: Arc<Storage>,
     pub(crate) devices: DeviceInventory,
     /// Pending pods, by uid, and the nodes on which room is reserved for them.
     pub(crate) nominated: OrdMap<String, (Arc<PodInfo>, Arc<str>)>,

@@ -1,5 +1,7 @@
 //! The volumes that a pod claims: where they are, and which free ones it could have (upstream plugin `volumebinding`).
 
+mod attachments;
+
 use imbl::{OrdMap, OrdSet};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
@@ -7,6 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use xebec_api::typed::{enums::ClaimPhase, volume};
 
+use self::attachments::Attachments;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::reason::Reason;
@@ -27,6 +30,7 @@ pub(crate) struct Storage {
     /// The drivers with `preventPodSchedulingIfMissing`.
     required_drivers: OrdSet<String>,
     capacities: OrdMap<(String, String), Arc<CSIStorageCapacity>>,
+    attachments: Attachments,
 }
 
 impl Storage {
@@ -141,8 +145,8 @@ impl Storage {
                 return false;
             }
 
-            let attached: BTreeSet<String> =
-                node.pods().flat_map(|other| self.csi_volumes(other, &driver.name)).collect();
+            let mut attached = self.attached_volumes(&node.name, &driver.name);
+            attached.extend(node.pods().flat_map(|other| self.csi_volumes(other, &driver.name)));
             !wanted.is_subset(&attached) && wanted.union(&attached).count() > usize::try_from(limit).unwrap_or(0)
         })
     }
@@ -215,44 +219,48 @@ pub enum VolumeStep {
 }
 
 impl Snapshot {
+    fn storage_mut(&mut self) -> &mut Storage {
+        Arc::make_mut(&mut self.storage)
+    }
+
     /// Adds, changes or removes a PersistentVolumeClaim.
     pub fn set_claim(&mut self, namespace: &str, name: &str, claim: Option<Claim>) {
-        put(&mut self.storage.claims, (namespace.to_owned(), name.to_owned()), claim);
+        put(&mut self.storage_mut().claims, (namespace.to_owned(), name.to_owned()), claim);
     }
 
     /// Adds, changes or removes a PersistentVolume.
     pub fn set_volume(&mut self, name: &str, volume: Option<Volume>) {
-        put(&mut self.storage.volumes, name.to_owned(), volume);
+        put(&mut self.storage_mut().volumes, name.to_owned(), volume);
     }
 
     /// Adds, changes or removes a StorageClass.
     pub fn set_class(&mut self, name: &str, class: Option<Arc<StorageClass>>) {
-        put(&mut self.storage.classes, name.to_owned(), class);
+        put(&mut self.storage_mut().classes, name.to_owned(), class);
     }
 
     /// Adds, updates or removes a CSINode.
     pub fn set_csi_node(&mut self, name: &str, csi_node: Option<Arc<CSINode>>) {
-        put(&mut self.storage.csi_nodes, name.to_owned(), csi_node);
+        put(&mut self.storage_mut().csi_nodes, name.to_owned(), csi_node);
     }
 
     /// Adds, updates or removes a CSIDriver.
     pub fn set_csi_driver(&mut self, name: &str, driver: Option<Arc<CSIDriver>>) {
-        put(&mut self.storage.drivers, name.to_owned(), driver);
+        put(&mut self.storage_mut().drivers, name.to_owned(), driver);
     }
 
     /// Sets a CSIDriver's `spec.preventPodSchedulingIfMissing`, which its type lacks.
     #[doc(hidden)]
     pub fn require_csi_driver(&mut self, name: &str, is_required: bool) {
         if is_required {
-            self.storage.required_drivers.insert(name.to_owned());
+            self.storage_mut().required_drivers.insert(name.to_owned());
         } else {
-            self.storage.required_drivers.remove(name);
+            self.storage_mut().required_drivers.remove(name);
         }
     }
 
     /// Adds, updates or removes a CSIStorageCapacity.
     pub fn set_capacity(&mut self, namespace: &str, name: &str, capacity: Option<Arc<CSIStorageCapacity>>) {
-        put(&mut self.storage.capacities, (namespace.to_owned(), name.to_owned()), capacity);
+        put(&mut self.storage_mut().capacities, (namespace.to_owned(), name.to_owned()), capacity);
     }
 
     /// What a pod's claims need before it is bound to `node`.
@@ -284,7 +292,7 @@ pub(crate) struct PodVolumes {
     held: BTreeSet<String>,
     /// The drivers of its volumes that a node must have registered.
     required_drivers: Vec<String>,
-    storage: Storage,
+    storage: Arc<Storage>,
 }
 
 impl PodVolumes {
@@ -299,7 +307,7 @@ impl PodVolumes {
             open: Vec::new(),
             held: BTreeSet::new(),
             required_drivers: storage.required_drivers.iter().filter(is_used).cloned().collect(),
-            storage: storage.clone(),
+            storage: Arc::clone(storage),
         };
         match storage.claims_of(pod) {
             Ok(claims) => {

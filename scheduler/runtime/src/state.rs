@@ -293,6 +293,7 @@ impl Inner {
 
 #[cfg(test)]
 mod tests {
+    use k8s_openapi::api::storage::v1::VolumeAttachment;
     use serde_json::{from_value, json};
     use xebec_client::cache::Change;
     use xebec_scheduler_core::Profile;
@@ -316,6 +317,24 @@ mod tests {
         State::new(vec![NAME.to_owned()], (Duration::from_secs(1), Duration::from_secs(10)))
     }
 
+    /// A term in a cluster with the node `a`.
+    fn leader() -> Arc<State> {
+        let state = standby();
+        state.restart(&Cache::fixed([]), CancellationToken::new());
+        let node = json!({"metadata": {"name": "a"}, "status": {"allocatable": {"cpu": "4", "pods": "10"}}});
+        let node = Arc::new(from_value(node).unwrap());
+        state.node_changed(&Change { key: ObjectKey::new("", "a"), old: None, new: Some(node) });
+        state
+    }
+
+    /// Adds a pod that has been tried, and waits for any event.
+    fn add_unschedulable(state: &State, name: &str) -> (ObjectKey, Arc<CachedPod>) {
+        let (key, pod) = add_pod(state, name, "1");
+        assert_eq!(state.next().unwrap().0, key.to_string());
+        state.failed(&key.to_string(), Retry::Event(None));
+        (key, pod)
+    }
+
     #[tokio::test]
     async fn pods_are_queued_only_during_a_term() {
         let state = standby();
@@ -336,11 +355,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_refused_binding_backs_off_and_wakes_no_pod_that_cannot_fit() {
-        let state = standby();
-        state.restart(&Cache::fixed([]), CancellationToken::new());
-        let node = json!({"metadata": {"name": "a"}, "status": {"allocatable": {"cpu": "4", "pods": "10"}}});
-        let node = Arc::new(from_value(node).unwrap());
-        state.node_changed(&Change { key: ObjectKey::new("", "a"), old: None, new: Some(node) });
+        let state = leader();
 
         let (_, large) = add_pod(&state, "large", "100");
         assert_eq!(state.next().unwrap().0, "n/large");
@@ -356,5 +371,20 @@ mod tests {
             assert_eq!(state.next().err(), Some(Some(pause)));
             tokio::time::advance(pause).await;
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_end_of_an_attachment_wakes_a_pod() {
+        let state = leader();
+        add_unschedulable(&state, "p");
+        let key = ObjectKey::new("", "attachment");
+        let attachment = Some(Arc::new(VolumeAttachment::default()));
+
+        state.attachment_changed(&Change { key: key.clone(), old: None, new: attachment.clone() });
+        state.attachment_changed(&Change { key: key.clone(), old: attachment.clone(), new: attachment.clone() });
+        assert_eq!(state.sizes().unschedulable, 1);
+
+        state.attachment_changed(&Change { key, old: attachment, new: None });
+        assert_eq!(state.sizes().unschedulable, 0);
     }
 }

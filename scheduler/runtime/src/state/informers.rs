@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
+use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment};
 use serde_json::Value;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
@@ -26,6 +26,7 @@ pub(crate) struct Informers {
     csi_nodes: Cache<CSINode>,
     csi_drivers: Cache<CSIDriver>,
     capacities: Cache<CSIStorageCapacity>,
+    attachments: Cache<VolumeAttachment>,
 }
 
 impl Informers {
@@ -42,6 +43,7 @@ impl Informers {
             csi_nodes: caches.all(client, stop),
             csi_drivers: caches.all(client, stop),
             capacities: caches.all(client, stop),
+            attachments: caches.all(client, stop),
         }
     }
 
@@ -57,6 +59,7 @@ impl Informers {
         self.csi_nodes.catch_up();
         self.csi_drivers.catch_up();
         self.capacities.catch_up();
+        self.attachments.catch_up();
     }
 
     /// Waits until all have been listed, and have caught up if they were asked to.
@@ -72,6 +75,7 @@ impl Informers {
             self.csi_nodes.caught_up(),
             self.csi_drivers.caught_up(),
             self.capacities.caught_up(),
+            self.attachments.caught_up(),
         );
     }
 }
@@ -141,6 +145,24 @@ impl State {
         self.follow_storage(&informers.csi_nodes, |snapshot, change| {
             snapshot.set_csi_node(&change.key.name, change.new.clone());
         });
+
+        let state = self.clone();
+        informers.attachments.on_change(move |change| state.attachment_changed(change));
+    }
+
+    /// Only an attachment that goes frees a slot. A relist may show that as a new one of the same name.
+    pub(super) fn attachment_changed(&self, change: &Change<VolumeAttachment>) {
+        let now = self.now();
+        let mut inner = self.inner.lock();
+        inner.snapshot.set_attachment(&change.key.name, change.new.clone());
+
+        if let Some(old) = &change.old
+            && change.new.as_ref().is_none_or(|new| new.spec != old.spec)
+        {
+            inner.queue.observe(&ClusterEvent::NoRoom, now);
+            drop(inner);
+            self.wake.notify_one();
+        }
     }
 
     /// A volume, a claim or a class may be what a pod waits for.
