@@ -2,8 +2,9 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use xebec_cached_pod::CachedPod;
 
-use crate::tests::{cluster, node, pod, put_with};
-use crate::{Profile, Snapshot};
+use crate::decide::Decision;
+use crate::tests::{cluster, node, pod, put_with, schedule, three};
+use crate::{Profile, Snapshot, VolumeStep};
 
 fn parse<T: DeserializeOwned>(value: Value) -> T {
     serde_json::from_value(value).unwrap()
@@ -63,4 +64,90 @@ fn an_attachment_counts_once_and_only_for_its_node_and_driver() {
     attach(&mut snapshot, "disk", "n1");
     assert_eq!(put_with(&Profile::default(), &mut snapshot, user_of("running", "old")), "n1");
     assert_eq!(outcome(&snapshot, "new"), "n1");
+}
+
+const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
+
+/// Three nodes, and the claims `a`, `b` and `c` of 1Gi, which wait for their pods.
+fn with_open_claims(provisioner: &str) -> Snapshot {
+    let mut snapshot = three();
+    let class = json!({
+        "metadata": {"name": "late"}, "provisioner": provisioner, "volumeBindingMode": "WaitForFirstConsumer",
+    });
+    snapshot.set_class("late", parse(class));
+    for name in ["a", "b", "c"] {
+        add_open_claim(&mut snapshot, name);
+    }
+    snapshot
+}
+
+fn add_open_claim(snapshot: &mut Snapshot, name: &str) {
+    let spec = json!({"storageClassName": "late", "resources": {"requests": {"storage": "1Gi"}}});
+    let metadata = json!({"namespace": "default", "name": name, "uid": name});
+    snapshot.set_claim("default", name, parse(json!({"metadata": metadata, "spec": spec})));
+}
+
+fn add_free_volume(snapshot: &mut Snapshot, name: &str, node: &str, size: &str) {
+    let on_node = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [node]});
+    let affinity = json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [on_node]}]}});
+    let spec = json!({"storageClassName": "late", "capacity": {"storage": size}, "nodeAffinity": affinity});
+    snapshot.set_volume(name, parse(json!({"metadata": {"name": name}, "spec": spec})));
+}
+
+/// Decides about a pod and assumes its step. Returns the name of its volume, or of the node for which that is provisioned.
+fn assume(snapshot: &mut Snapshot, name: &str, claim: &str) -> Option<String> {
+    let pod = user_of(name, claim);
+    let Decision::Bind { node } = schedule(snapshot, &pod) else { return None };
+    let steps = snapshot.volume_plan(&snapshot.pending(&pod), &node);
+    snapshot.assume_volumes(name, &steps, &node);
+
+    match &steps[0] {
+        VolumeStep::Reserve { volume, .. } => volume.metadata.name.clone(),
+        VolumeStep::Order { .. } => Some(node),
+    }
+}
+
+#[test]
+fn pods_that_are_tried_in_a_row_take_different_volumes() {
+    let snapshot = &mut with_open_claims(NO_PROVISIONER);
+    add_free_volume(snapshot, "v1", "n1", "1Gi");
+    add_free_volume(snapshot, "v2", "n1", "1Gi");
+
+    assert_eq!(assume(snapshot, "p", "a").as_deref(), Some("v1"));
+    assert_eq!(assume(snapshot, "q", "b").as_deref(), Some("v2"));
+    assert_eq!(assume(snapshot, "same-claim", "b").as_deref(), Some("v2"));
+    assert_eq!(assume(snapshot, "r", "c"), None);
+
+    assert!(!snapshot.forget_volumes("same-claim"));
+    assert!(snapshot.forget_volumes("q"));
+    assert_eq!(assume(snapshot, "r", "c").as_deref(), Some("v2"));
+}
+
+#[test]
+fn a_volume_is_assumed_only_until_its_next_version() {
+    let snapshot = &mut with_open_claims(NO_PROVISIONER);
+    add_free_volume(snapshot, "v", "n1", "1Gi");
+    let steps = snapshot.volume_plan(&snapshot.pending(&user_of("p", "a")), "n1");
+    snapshot.assume_volumes("p", &steps, "n1");
+    assert!(outcome(snapshot, "b").contains("didn't find available persistent volumes"));
+
+    add_free_volume(snapshot, "v", "n1", "1Gi");
+    assert_eq!(outcome(snapshot, "b"), "n1");
+
+    snapshot.assume_volumes("p", &steps, "n1");
+    assert_eq!(outcome(snapshot, "b"), "n1", "a step of the earlier version takes nothing");
+}
+
+#[test]
+fn pods_that_share_a_claim_follow_its_assumed_node() {
+    let snapshot = &mut with_open_claims("disk");
+    let selected = assume(snapshot, "p", "a").unwrap();
+    let feasible = |snapshot: &Snapshot| -> Vec<&'static str> {
+        let pod = snapshot.pending(&user_of("q", "a"));
+        ["n1", "n2", "n3"].into_iter().filter(|node| !snapshot.volume_plan(&pod, node).is_empty()).collect()
+    };
+    assert_eq!(feasible(snapshot), [selected.as_str()]);
+
+    add_open_claim(snapshot, "a");
+    assert_eq!(feasible(snapshot).len(), 3);
 }

@@ -1,5 +1,6 @@
 //! The volumes that a pod claims: where they are, and which free ones it could have (upstream plugin `volumebinding`).
 
+mod assumed;
 mod attachments;
 
 use imbl::{OrdMap, OrdSet};
@@ -9,6 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use xebec_api::typed::{enums::ClaimPhase, volume};
 
+use self::assumed::Assumed;
 use self::attachments::Attachments;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
@@ -31,6 +33,7 @@ pub(crate) struct Storage {
     required_drivers: OrdSet<String>,
     capacities: OrdMap<(String, String), Arc<CSIStorageCapacity>>,
     attachments: Attachments,
+    assumed: Assumed,
 }
 
 impl Storage {
@@ -45,7 +48,7 @@ impl Storage {
                 && required.all(|one| node.labels.get(&one.key).is_some_and(|value| one.values.contains(value)))
         };
         let is_allowed = volume::provisioner(Some(&**class)).is_some()
-            && selected_node(claim).is_none_or(|selected| selected == &*node.name)
+            && self.selected_node(claim).is_none_or(|selected| selected == &*node.name)
             && (terms.is_empty() || terms.iter().any(accepts));
         if !is_allowed {
             return Err(Reason::NoVolume);
@@ -170,10 +173,6 @@ fn requested_bytes(claim: &Claim) -> i64 {
     size.map_or(0, |size| crate::quantity_units(&size.0))
 }
 
-fn selected_node(claim: &Claim) -> Option<&str> {
-    claim.metadata.annotations.as_ref()?.get(volume::SELECTED_NODE).map(String::as_str)
-}
-
 /// Whether a volume's zone and region labels allow a node (upstream plugin `volumezone`). A node without such labels is in
 /// every zone.
 fn is_in_zone(volume: &PersistentVolume, node: &NodeInfo) -> bool {
@@ -225,12 +224,17 @@ impl Snapshot {
 
     /// Adds, changes or removes a PersistentVolumeClaim.
     pub fn set_claim(&mut self, namespace: &str, name: &str, claim: Option<Claim>) {
-        put(&mut self.storage_mut().claims, (namespace.to_owned(), name.to_owned()), claim);
+        let key = (namespace.to_owned(), name.to_owned());
+        let storage = self.storage_mut();
+        storage.assumed.claim_changed(&key);
+        put(&mut storage.claims, key, claim);
     }
 
     /// Adds, changes or removes a PersistentVolume.
     pub fn set_volume(&mut self, name: &str, volume: Option<Volume>) {
-        put(&mut self.storage_mut().volumes, name.to_owned(), volume);
+        let storage = self.storage_mut();
+        storage.assumed.volume_changed(name);
+        put(&mut storage.volumes, name.to_owned(), volume);
     }
 
     /// Adds, changes or removes a StorageClass.
@@ -288,7 +292,7 @@ pub(crate) struct PodVolumes {
     bound: Vec<Volume>,
     /// Claims that get their volume with the pod's node, the smallest first.
     open: Vec<Claim>,
-    /// Volumes that have another claim's data, whatever their `claimRef` says.
+    /// Volumes that have a claim's data or are about to be reserved, whatever their `claimRef` says.
     held: BTreeSet<String>,
     /// The drivers of its volumes that a node must have registered.
     required_drivers: Vec<String>,
@@ -323,6 +327,7 @@ impl PodVolumes {
         if !claimed.open.is_empty() {
             claimed.held =
                 storage.claims.values().filter_map(|claim| volume::held_by(claim)).map(str::to_owned).collect();
+            claimed.held.extend(storage.assumed.volume_names().cloned());
         }
         claimed
     }
@@ -376,10 +381,10 @@ impl PodVolumes {
 
         let mut steps = Vec::new();
         for claim in &self.open {
-            let found = match self.storage.volumes.values().find(|found| is_reserved(found, claim)) {
+            let found = match self.storage.reserved_for(claim) {
                 Some(reserved) if is_accessible_from(reserved, node) => Some(reserved.clone()),
                 Some(_) => return Err(Reason::NoVolume),
-                None if selected_node(claim).is_some() => None,
+                None if self.storage.selected_node(claim).is_some() => None,
                 None => volume::smallest(free.iter().copied(), claim).cloned(),
             };
 

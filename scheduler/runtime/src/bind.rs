@@ -38,8 +38,8 @@ pub(crate) enum BindError {
     ClaimStatusDropped,
     #[error("ResourceClaim {0:?} was created, but the watch has not shown it")]
     ClaimNotWatched(String),
-    #[error("the pod or its node was deleted while it waited for volumes or devices")]
-    Deleted,
+    #[error("the pod was preempted, or it or its node was deleted, while it waited for volumes or devices")]
+    Interrupted,
 }
 
 impl BindError {
@@ -50,7 +50,7 @@ impl BindError {
                 matches!(xebec_client::failure::status(error), Some((400 | 403 | 422 | 500, _)))
             }
             Self::ProvisioningFailed(_) | Self::ProvisioningTimeout(_) | Self::DeviceBinding(_) => true,
-            Self::ClaimStatusDropped | Self::ClaimNotWatched(_) | Self::Deleted => false,
+            Self::ClaimStatusDropped | Self::ClaimNotWatched(_) | Self::Interrupted => false,
         }
     }
 }
@@ -137,7 +137,7 @@ pub(crate) async fn provisioned(
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(POLL_MAX);
             if !can_bind() {
-                return Err(BindError::Deleted);
+                return Err(BindError::Interrupted);
             }
 
             let current = claims.get(&key.name).await.map_err(BindError::Claim)?;

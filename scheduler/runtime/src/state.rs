@@ -5,6 +5,7 @@
 
 mod informers;
 mod pod_events;
+mod waits;
 
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
@@ -22,6 +23,7 @@ use xebec_scheduler_core::{DeviceInventory, PodInfo, SchedulingQueue, Snapshot, 
 
 pub(crate) use self::informers::Informers;
 use self::pod_events::PodState;
+use self::waits::Phase;
 
 use crate::metrics::count_incoming;
 
@@ -55,8 +57,8 @@ struct Inner {
     queue: SchedulingQueue,
     /// The latest term of leadership; cancelled once it is over.
     term: Option<CancellationToken>,
-    /// Pods (by uid) placed in the snapshot whose binding the watch has not shown yet, with their keys.
-    assumed: HashMap<String, ObjectKey>,
+    /// Pods (by uid) placed in the snapshot whose binding the watch has not shown yet.
+    assumed: HashMap<String, Phase>,
     /// How often in a row the binding of each pending pod (by uid) has failed.
     failed_bindings: HashMap<String, u32>,
     /// Pending pods that may fit because another pod arrives (affinity, spreading).
@@ -123,13 +125,6 @@ impl State {
         self.wake.notify_one();
     }
 
-    /// Whether a pod that waits for its volumes or devices, and its node, both still exist.
-    pub(crate) fn can_bind(&self, pod: &CachedPod, node: &str) -> bool {
-        let inner = self.inner.lock();
-        inner.snapshot.node(node).is_some()
-            && pod.metadata.uid.as_ref().is_some_and(|uid| inner.assumed.contains_key(uid))
-    }
-
     fn now(&self) -> Duration {
         self.start.elapsed()
     }
@@ -148,6 +143,7 @@ impl State {
         inner.queue = SchedulingQueue::with_backoff(self.backoff.0, self.backoff.1);
         inner.awaiting_pods.clear();
         inner.snapshot.clear_devices();
+        inner.snapshot.clear_assumed_volumes();
 
         for pod in unbound {
             if matches!(self.role(&pod), PodState::Pending) {
@@ -178,7 +174,7 @@ impl State {
         if inner.snapshot.nominated_node(&info.uid).is_some_and(|nominated| nominated != node) {
             inner.queue.changed(self.now());
         }
-        inner.assumed.insert(info.uid.clone(), key.clone());
+        inner.assumed.insert(info.uid.clone(), Phase::Binding);
         inner.snapshot.place(info, node);
         inner.queue.remove(&key.to_string());
         Some((attempts, self.start + first))
@@ -197,6 +193,11 @@ impl State {
         let now = self.now();
         let mut inner = self.inner.lock();
         let uid = pod.metadata.uid.clone().unwrap_or_default();
+        if inner.snapshot.forget_volumes(&uid) {
+            inner.queue.observe(&ClusterEvent::NoRoom, now);
+            self.wake.notify_one();
+        }
+
         // If the watch has shown the pod bound meanwhile, it is no longer assumed, and stays where it is.
         if inner.assumed.remove(&uid).is_none() {
             return;
@@ -386,5 +387,24 @@ mod tests {
 
         state.attachment_changed(&Change { key, old: attachment, new: None });
         assert_eq!(state.sizes().unschedulable, 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_waiting_pod_is_either_preempted_or_bound() {
+        let state = leader();
+        let [first, second] = ["first", "second"].map(|name| {
+            let (key, pod) = add_pod(&state, name, "1");
+            state.next().unwrap();
+            state.assume(&key, Arc::new(PodInfo::of(&pod)), "a").unwrap();
+            state.begin_wait(&pod, &[], "a");
+            pod
+        });
+
+        assert!(state.can_bind(&first, "a"));
+        assert!(state.preempt_waiting("first"));
+        assert!(!state.can_bind(&first, "a") && !state.end_wait(&first));
+
+        assert!(state.end_wait(&second));
+        assert!(!state.preempt_waiting("second"));
     }
 }

@@ -187,6 +187,9 @@ impl Attempt {
                 // While these clones exist, a change of the original copies what it touches.
                 drop((snapshot, timed));
                 let history = self.term.state.assume(&self.key, info, &node)?;
+                if is_slow {
+                    self.term.state.begin_wait(&self.pod, &volumes, &node);
+                }
                 let reserved = self.term.devices.reserve(self.pod.clone(), claims);
                 Some((self.bind(node, reserved, volumes, history).boxed(), is_slow))
             }
@@ -258,15 +261,9 @@ impl Attempt {
         let Self { term, key, pod, .. } = &self;
         let bound = async {
             let claims = reserved.await?;
-            // Before the volumes, which would tie the pod to this node.
-            if claims.iter().any(ClaimStep::has_binding_conditions) {
-                let message = format!("waiting for binding conditions for device on node {node}");
-                self.event(pod, EventType::Normal, "BindingConditionsPending", message);
-                term.devices.await_bindings(pod, &node, &claims, self.profile.0.binding_timeout()).await?;
+            if !claims.is_empty() || !volumes.is_empty() {
+                self.pre_bind(&node, &claims, &volumes).await?;
             }
-
-            bind::volumes(&term.client, &volumes, &node).await.map_err(BindError::Claim)?;
-            bind::provisioned(&term.client, &volumes, &node, || term.state.can_bind(pod, &node)).await?;
 
             let binding = Instant::now();
             let bound = bind::bind(&term.client, key, pod, &node).await;
@@ -299,6 +296,23 @@ impl Attempt {
                 }
             }
         }
+    }
+
+    /// Waits until the pod's devices and volumes are ready on `node`.
+    async fn pre_bind(&self, node: &str, claims: &[ClaimStep], volumes: &[VolumeStep]) -> Result<(), BindError> {
+        let Self { term, pod, .. } = self;
+
+        // Before the volumes, which would tie the pod to this node.
+        if claims.iter().any(ClaimStep::has_binding_conditions) {
+            let message = format!("waiting for binding conditions for device on node {node}");
+            self.event(pod, EventType::Normal, "BindingConditionsPending", message);
+            term.devices.await_bindings(pod, node, claims, self.profile.0.binding_timeout()).await?;
+        }
+
+        bind::volumes(&term.client, volumes, node).await.map_err(BindError::Claim)?;
+        bind::provisioned(&term.client, volumes, node, || term.state.can_bind(pod, node)).await?;
+
+        if term.state.end_wait(pod) { Ok(()) } else { Err(BindError::Interrupted) }
     }
 
     /// Looks for victims, updates the pod's nomination and requeues it. Returns the writes that follow from that.
@@ -369,6 +383,11 @@ impl Attempt {
         let mut has_failed = false;
         for victim in preemption.victims.iter().filter(|victim| !victim.terminating) {
             let key = ObjectKey::new(&victim.namespace, &victim.name);
+            if term.state.preempt_waiting(&victim.uid) {
+                tracing::info!(victim = %key, node = preemption.node, "preempted pod before its binding");
+                continue;
+            }
+
             let object = term.pods.get(&key);
             let generation = object.as_ref().and_then(|pod| pod.metadata.generation);
             match bind::evict(&term.client, &key, &victim.uid, generation, self.profile.0.name()).await {

@@ -16,7 +16,7 @@ use crate::bind::BindError;
 /// How a wait ends before its timeout.
 enum Outcome {
     Ready,
-    Deleted,
+    Interrupted,
     /// With the position of the step, and the reason.
     Failed(usize, String),
 }
@@ -37,7 +37,7 @@ impl Devices {
     ) -> Result<(), BindError> {
         let mut pending = 0;
         let outcome = || match self.first_unready(steps, timeout) {
-            _ if !self.state.can_bind(pod, node) => Some(Outcome::Deleted),
+            _ if !self.state.can_bind(pod, node) => Some(Outcome::Interrupted),
             None => Some(Outcome::Ready),
             Some((position, DeviceBinding::Failed(reason))) => Some(Outcome::Failed(position, reason)),
             Some((position, _)) => {
@@ -49,7 +49,7 @@ impl Devices {
         let outcome = wait_for(timeout, outcome).await;
         let (failed, reason) = match outcome {
             Some(Outcome::Ready) => return Ok(()),
-            Some(Outcome::Deleted) => return Err(BindError::Deleted),
+            Some(Outcome::Interrupted) => return Err(BindError::Interrupted),
             Some(Outcome::Failed(position, reason)) => (position, reason),
             None => (pending, DeviceBinding::timeout_reason(&steps[pending].claim)),
         };
