@@ -5,12 +5,13 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use kube::{Api, Client};
-use serde_json::json;
+use serde_json::{Value, json};
+use std::borrow::Cow;
 use tokio::time::{Duration, Instant};
 use xebec_api::typed::enums::{ConditionStatus, PodConditionType};
 use xebec_api::typed::volume;
 use xebec_cached_pod::{CachedPod, Condition};
-use xebec_client::ObjectKey;
+use xebec_client::{ObjectKey, failure};
 use xebec_scheduler_core::VolumeStep;
 
 /// Time for a pod's volumes to be provisioned (upstream's `bindTimeoutSeconds`).
@@ -18,6 +19,8 @@ const PROVISIONING_MAX: Duration = Duration::from_secs(600);
 /// First and longest pause between two looks at a claim.
 const POLL_MIN: Duration = Duration::from_millis(50);
 const POLL_MAX: Duration = Duration::from_secs(2);
+/// Attempts to write the status of a pending pod that others change at the same time.
+const STATUS_ATTEMPTS_MAX: usize = 4;
 
 /// Why a pod was not bound to the node that was chosen for it.
 #[derive(Debug, thiserror::Error)]
@@ -47,7 +50,7 @@ impl BindError {
     pub(crate) fn is_lasting(&self) -> bool {
         match self {
             Self::Binding(error) | Self::Claim(error) => {
-                matches!(xebec_client::failure::status(error), Some((400 | 403 | 422 | 500, _)))
+                matches!(failure::status(error), Some((400 | 403 | 422 | 500, _)))
             }
             Self::ProvisioningFailed(_) | Self::ProvisioningTimeout(_) | Self::DeviceBinding(_) => true,
             Self::ClaimStatusDropped | Self::ClaimNotWatched(_) | Self::Interrupted => false,
@@ -183,10 +186,38 @@ pub(crate) async fn report(
         "lastTransitionTime": k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(since),
     }]});
     status["nominatedNodeName"] = json!(nominated);
+    patch_pending(client, pod, &status).await
+}
+
+/// Writes a status that holds only for a pod without a node. The write may be slower than the pod's next attempt, and a binding
+/// that has failed may still be applied. Nothing would take `PodScheduled=False` back from a bound pod.
+async fn patch_pending(client: &Client, pod: &CachedPod, status: &Value) -> Result<(), kube::Error> {
     let key = ObjectKey::of(pod);
     let pods: Api<Pod> = Api::namespaced(client.clone(), &key.namespace);
-    let patch = json!({"metadata": {"uid": pod.metadata.uid}, "status": status});
-    pods.patch_status(&key.name, &PatchParams::default(), &Patch::Strategic(patch)).await.map(drop)
+
+    let mut current = Cow::Borrowed(pod);
+    let mut result = Ok(());
+    for _ in 0..STATUS_ATTEMPTS_MAX {
+        let Some(patch) = pending_patch(pod, &current, status) else { return Ok(()) };
+        result = pods.patch_status(&key.name, &PatchParams::default(), &Patch::Strategic(patch)).await.map(drop);
+        if !result.as_ref().is_err_and(failure::is_conflict) {
+            break;
+        }
+
+        let live = pods.get(&key.name).await?;
+        current = Cow::Owned(CachedPod::from(&live));
+    }
+    result
+}
+
+/// A patch for this very version of a pod. `None` if the pod is bound by now, or replaced.
+fn pending_patch(decided: &CachedPod, current: &CachedPod, status: &Value) -> Option<Value> {
+    if current.is_bound() || current.metadata.uid != decided.metadata.uid {
+        return None;
+    }
+
+    let metadata = json!({"uid": current.metadata.uid, "resourceVersion": current.metadata.resource_version});
+    Some(json!({"metadata": metadata, "status": status}))
 }
 
 pub(crate) async fn clear_nomination(client: &Client, key: &ObjectKey, uid: &str) -> Result<(), kube::Error> {
@@ -217,4 +248,25 @@ pub(crate) async fn evict(
     let preconditions = Preconditions { uid: Some(uid.to_owned()), resource_version: None };
     let params = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
     pods.delete(&key.name, &params).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pod(uid: &str, version: &str, node: Option<&str>) -> CachedPod {
+        let pod = json!({"metadata": {"uid": uid, "resourceVersion": version}, "spec": {"nodeName": node}});
+        serde_json::from_value(pod).unwrap()
+    }
+
+    #[test]
+    fn a_late_status_reaches_no_bound_or_replaced_pod() {
+        let decided = pod("p", "1", None);
+        let patch = |current: CachedPod| pending_patch(&decided, &current, &json!({}));
+
+        let conditional = json!({"metadata": {"uid": "p", "resourceVersion": "2"}, "status": {}});
+        assert_eq!(patch(pod("p", "2", None)), Some(conditional));
+        assert_eq!(patch(pod("p", "2", Some("n"))), None);
+        assert_eq!(patch(pod("other", "2", None)), None);
+    }
 }
