@@ -22,6 +22,9 @@ const KNOWN_NAMES: [&str; 5] = [
     "namespace-controller writes a Endpoint",
 ];
 
+/// The reason of the condition `PodScheduled` after a failed binding.
+const SCHEDULER_ERROR: &str = "SchedulerError";
+
 /// The objects whose events wake the stock controllers.
 pub fn resynced(objects: &Objects) -> impl Iterator<Item = &Value> {
     // Upstream may compare a claim's `Unused` condition with a stale cache, and looks again only at an event of a pod.
@@ -41,6 +44,11 @@ pub fn is_known_name(name: &str) -> bool {
 pub fn remove(objects: &Objects, object: &mut Value) {
     if meta::kind(object) == "Pod" {
         meta::remove(object, &["status", "conditions", "PodScheduled", "message"]);
+    }
+
+    // Upstream nominates a pod before the writes of its claims, and ends that whenever one is refused.
+    if meta::str_at(object, &["status", "conditions", "PodScheduled", "reason"]) == SCHEDULER_ERROR {
+        meta::remove(object, &["status", "nominatedNodeName"]);
     }
 
     // Pods are deleted side by side, and the message names whichever was refused first.
@@ -92,16 +100,21 @@ pub fn is_left_out(objects: &Objects, object: &Value) -> bool {
 }
 
 /// Whether the stock side counts as quiet despite a write. Two messages never rest: a pending pod's counts the nodes of all
-/// scenarios, and an autoscaler's names a random pod.
+/// scenarios, and an autoscaler's names a random pod. Nor does the nomination of a pod whose claim is refused.
 pub fn is_irrelevant(write: &Write) -> bool {
     match (write.writer.as_str(), &write.old, &write.new) {
         ("resync", ..) => true,
         (writer, Some(old), Some(new)) if writer == "scheduler" || (names_a_pod(old) && names_a_pod(new)) => {
             let is_message = |path: &str| path.ends_with(".message") || path == "metadata.resourceVersion";
-            differences(old, new).iter().all(|changed| is_message(&changed.path))
+            let is_retry = |path: &str| path == "status.nominatedNodeName" && has_scheduler_error(old);
+            differences(old, new).iter().all(|changed| is_message(&changed.path) || is_retry(&changed.path))
         }
         _ => false,
     }
+}
+
+fn has_scheduler_error(pod: &Value) -> bool {
+    meta::list_at(pod, &["status", "conditions"]).iter().any(|one| one["reason"] == SCHEDULER_ERROR)
 }
 
 fn names_a_pod(autoscaler: &Value) -> bool {

@@ -16,6 +16,8 @@ pub struct Gates {
     pub(crate) declared_features: bool,
     /// A CSIDriver's `preventPodSchedulingIfMissing`.
     pub(crate) required_drivers: bool,
+    /// Whether a pod that waits for its volumes or devices gets its node as `nominatedNodeName`.
+    pub(crate) nominates_waiting_pods: bool,
 }
 
 impl Default for Gates {
@@ -41,6 +43,8 @@ impl Gates {
             taint_rules: may_be_on("DRADeviceTaintRules"),
             declared_features: may_be_on("NodeDeclaredFeatures"),
             required_drivers: may_be_on("VolumeLimitScaling"),
+            // On in every release, so only the scheduler's own flag gives it a state.
+            nominates_waiting_pods: may_be_on("NominatedNodeNameForExpectation"),
         }
     }
 }

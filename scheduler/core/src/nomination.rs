@@ -27,6 +27,12 @@ impl Snapshot {
         self.nominated.get(uid).map(|(_, node)| &**node)
     }
 
+    /// Whether a pod that waits for its volumes or devices is to show its node (KEP-5278).
+    #[doc(hidden)]
+    pub fn nominates_waiting_pods(&self) -> bool {
+        self.gates.nominates_waiting_pods
+    }
+
     /// Whether a pod's victims are still terminating, so that it must not preempt more (upstream
     /// `PodEligibleToPreemptOthers`).
     pub(crate) fn has_terminating_victims(&self, uid: &str, unfit: &Unfit) -> bool {

@@ -189,6 +189,11 @@ pub(crate) async fn report(
     patch_pending(client, pod, &status).await
 }
 
+/// Sets `nominatedNodeName` alone. The binding removes it.
+pub(crate) async fn nominate(client: &Client, pod: &CachedPod, node: &str) -> Result<(), kube::Error> {
+    patch_pending(client, pod, &json!({"nominatedNodeName": node})).await
+}
+
 /// Writes a status that holds only for a pod without a node. The write may be slower than the pod's next attempt, and a binding
 /// that has failed may still be applied. Nothing would take `PodScheduled=False` back from a bound pod.
 async fn patch_pending(client: &Client, pod: &CachedPod, status: &Value) -> Result<(), kube::Error> {

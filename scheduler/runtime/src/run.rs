@@ -21,7 +21,7 @@ use crate::state::{Informers, State};
 use crate::term::Term;
 
 /// The gates that the scheduler follows.
-const GATES: [&str; 8] = [
+const GATES: [&str; 9] = [
     "DRAConsumableCapacity",
     "DRADeviceBindingConditions",
     "DRADeviceTaintRules",
@@ -29,6 +29,7 @@ const GATES: [&str; 8] = [
     "DRAExtendedResource",
     "DRAPartitionableDevices",
     "NodeDeclaredFeatures",
+    "NominatedNodeNameForExpectation",
     "VolumeLimitScaling",
 ];
 

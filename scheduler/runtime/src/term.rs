@@ -283,11 +283,8 @@ impl Attempt {
                 self.finish("error");
 
                 // Before the retry, whose binding it must not overwrite.
-                if error.is_lasting()
-                    && let Err(error) =
-                        bind::report(&term.client, pod, "SchedulerError", &error.to_string(), None).await
-                {
-                    tracing::warn!(error = with_causes(&error), "failed to update the PodScheduled condition");
+                if error.is_lasting() {
+                    self.report_failure(&error, &node).await;
                 }
                 term.state.forget(key, pod, !gone);
                 if !gone {
@@ -303,16 +300,55 @@ impl Attempt {
         let Self { term, pod, .. } = self;
 
         // Before the volumes, which would tie the pod to this node.
-        if claims.iter().any(ClaimStep::has_binding_conditions) {
+        let has_conditions = claims.iter().any(ClaimStep::has_binding_conditions);
+        if has_conditions {
+            self.nominate_waiting(node).await;
             let message = format!("waiting for binding conditions for device on node {node}");
             self.event(pod, EventType::Normal, "BindingConditionsPending", message);
             term.devices.await_bindings(pod, node, claims, self.profile.0.binding_timeout()).await?;
         }
 
         bind::volumes(&term.client, volumes, node).await.map_err(BindError::Claim)?;
+        if !volumes.is_empty() && !has_conditions {
+            self.nominate_waiting(node).await;
+        }
         bind::provisioned(&term.client, volumes, node, || term.state.can_bind(pod, node)).await?;
 
         if term.state.end_wait(pod) { Ok(()) } else { Err(BindError::Interrupted) }
+    }
+
+    /// Tells a cluster autoscaler, and the next leader, that the pod is about to take room on `node` (KEP-5278).
+    ///
+    /// It follows the writes of the claims, so that a refused one does not set and remove the nomination on each attempt.
+    async fn nominate_waiting(&self, node: &str) {
+        if !self.term.state.nominates_waiting_pods() {
+            return;
+        }
+
+        if let Err(error) = bind::nominate(&self.term.client, &self.latest_pod(), node).await
+            && !failure::is_not_found(&error)
+        {
+            tracing::warn!(error = with_causes(&error), "failed to set nominatedNodeName");
+        }
+    }
+
+    /// Ends the pod's nomination too, unless its claims still wait for a volume on `node`.
+    async fn report_failure(&self, error: &BindError, node: &str) {
+        let pod = self.latest_pod();
+        let keeps_node = matches!(error, BindError::ProvisioningTimeout(_))
+            && pod.status.nominated_node_name.as_deref() == Some(node);
+
+        let message = error.to_string();
+        let nominated = keeps_node.then_some(node);
+        if let Err(error) = bind::report(&self.term.client, &pod, "SchedulerError", &message, nominated).await {
+            tracing::warn!(error = with_causes(&error), "failed to update the PodScheduled condition");
+        }
+    }
+
+    /// The pod with what has been written since the attempt began, as far as the cache has it.
+    fn latest_pod(&self) -> Arc<CachedPod> {
+        let cached = self.term.pods.get(&self.key).filter(|cached| cached.metadata.uid == self.pod.metadata.uid);
+        cached.unwrap_or_else(|| Arc::clone(&self.pod))
     }
 
     /// Looks for victims, updates the pod's nomination and requeues it. Returns the writes that follow from that.

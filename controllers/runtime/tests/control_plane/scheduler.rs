@@ -50,6 +50,35 @@ async fn room_made_by_preemption_is_kept_for_its_pod_across_a_change_of_leader()
     plane.wait_for(&format!("{PODS}/important"), |pod| pod["spec"]["nodeName"] == "n1").await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pod_is_nominated_while_it_waits_for_its_volume_and_outlives_a_preemption() {
+    let plane = Plane::start().await;
+    plane.add_node("n1").await;
+    let priority = json!({ "metadata": { "name": "high" }, "value": 10 });
+    plane.create("/apis/scheduling.k8s.io/v1/priorityclasses", priority).await;
+    let class = json!({
+        "metadata": { "name": "late" }, "provisioner": "disk.example.com", "volumeBindingMode": "WaitForFirstConsumer",
+    });
+    plane.create("/apis/storage.k8s.io/v1/storageclasses", class).await;
+    let spec = json!({
+        "storageClassName": "late", "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Gi" } },
+    });
+    let claim = json!({ "metadata": { "name": "data" }, "spec": spec });
+    plane.create("/api/v1/namespaces/default/persistentvolumeclaims", claim).await;
+    let _scheduler = plane.scheduler("");
+
+    let waiting = format!("{PODS}/waiting");
+    let volumes = json!([{ "name": "data", "persistentVolumeClaim": { "claimName": "data" } }]);
+    create_pod(&plane, "waiting", "2", json!({ "volumes": volumes })).await;
+    plane.wait_for(&waiting, |pod| pod["status"]["nominatedNodeName"] == "n1").await;
+
+    create_pod(&plane, "important", "2", json!({ "priorityClassName": "high" })).await;
+    plane.wait_for(&format!("{PODS}/important"), |pod| pod["spec"]["nodeName"] == "n1").await;
+    let is_pending = |pod: &Value| has_condition(pod, "Unschedulable") && pod["status"]["nominatedNodeName"].is_null();
+    let pod = plane.wait_for(&waiting, is_pending).await;
+    assert!(pod["metadata"]["deletionTimestamp"].is_null(), "{pod}");
+}
+
 const PROFILES: &str = "
 profiles:
 - schedulerName: default-scheduler

@@ -87,6 +87,7 @@ async fn a_pod_waits_for_its_devices_conditions_beside_other_pods_and_starts_aga
     create_pod_with_claim(&plane).await;
     let claim = wait_for_pending(&plane, "c").await;
     assert!(claim["status"]["allocation"]["allocationTimestamp"].is_string(), "{claim}");
+    plane.wait_for(POD, |pod| pod["status"]["nominatedNodeName"] == "n1").await;
     create_pod_with_limits(&plane, "other", json!({})).await;
     plane.wait_for(&format!("{PODS}/other"), is_bound).await;
 

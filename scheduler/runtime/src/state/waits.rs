@@ -31,6 +31,10 @@ impl State {
         }
     }
 
+    pub(crate) fn nominates_waiting_pods(&self) -> bool {
+        self.inner.lock().snapshot.nominates_waiting_pods()
+    }
+
     /// Whether a waiting pod and its node both still exist, and the pod is not preempted.
     pub(crate) fn can_bind(&self, pod: &CachedPod, node: &str) -> bool {
         let inner = self.inner.lock();
