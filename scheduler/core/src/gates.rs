@@ -18,6 +18,8 @@ pub struct Gates {
     pub(crate) required_drivers: bool,
     /// Whether a pod that waits for its volumes or devices gets its node as `nominatedNodeName`.
     pub(crate) nominates_waiting_pods: bool,
+    /// Without it, `VolumeBinding` gives no score.
+    pub(crate) capacity_scoring: bool,
 }
 
 impl Default for Gates {
@@ -45,6 +47,8 @@ impl Gates {
             required_drivers: may_be_on("VolumeLimitScaling"),
             // On in every release, so only the scheduler's own flag gives it a state.
             nominates_waiting_pods: may_be_on("NominatedNodeNameForExpectation"),
+            // It moves pods, which must not begin before the version is raised.
+            capacity_scoring: is_on("StorageCapacityScoring"),
         }
     }
 }

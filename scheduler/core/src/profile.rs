@@ -16,6 +16,7 @@ pub(crate) const TOPOLOGY_SPREAD: &str = "PodTopologySpread";
 pub(crate) const POD_AFFINITY: &str = "InterPodAffinity";
 pub(crate) const BALANCED_ALLOCATION: &str = "NodeResourcesBalancedAllocation";
 pub(crate) const IMAGE_LOCALITY: &str = "ImageLocality";
+pub(crate) const VOLUME_BINDING: &str = "VolumeBinding";
 pub(crate) const DYNAMIC_RESOURCES: &str = "DynamicResources";
 pub(crate) const DECLARED_FEATURES: &str = "NodeDeclaredFeatures";
 pub(crate) const PREEMPTION: &str = "DefaultPreemption";
@@ -34,7 +35,7 @@ pub(crate) const FILTERS: [&str; 10] = [
     DECLARED_FEATURES,
 ];
 /// The score plugins, with upstream's default weights.
-pub(crate) const SCORES: [(&str, i64); 8] = [
+pub(crate) const SCORES: [(&str, i64); 9] = [
     (TAINT_TOLERATION, 3),
     (NODE_AFFINITY, 2),
     (TOPOLOGY_SPREAD, 2),
@@ -43,12 +44,15 @@ pub(crate) const SCORES: [(&str, i64); 8] = [
     (RESOURCES_FIT, 1),
     (BALANCED_ALLOCATION, 1),
     (IMAGE_LOCALITY, 1),
+    (VOLUME_BINDING, 1),
 ];
 /// Up to this many nodes, all are filtered (upstream `minFeasibleNodesToFind`).
 const FEASIBLE_NODES_MIN: usize = 100;
 /// Upstream's defaults of the `DynamicResources` plugin's `filterTimeout` and `bindingTimeout`.
 const FILTER_TIMEOUT: Duration = Duration::from_secs(10);
 const BINDING_TIMEOUT: Duration = Duration::from_secs(600);
+/// Upstream's default of the `VolumeBinding` plugin's `bindTimeoutSeconds`.
+const VOLUME_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// How `NodeResourcesFit` scores a resource's utilization.
 #[derive(Clone, Debug, PartialEq)]
@@ -78,6 +82,9 @@ pub struct Profile {
     pub(crate) hard_affinity_weight: i64,
     pub(crate) filter_timeout: Option<Duration>,
     pub(crate) binding_timeout: Duration,
+    /// Scores from 0 to 100 at percentages of a node's storage that a pod would take; linear between the points.
+    pub(crate) storage_shape: Vec<(i64, i64)>,
+    pub(crate) volume_timeout: Duration,
 }
 
 impl Default for Profile {
@@ -101,6 +108,8 @@ impl Profile {
             hard_affinity_weight: 1,
             filter_timeout: Some(FILTER_TIMEOUT),
             binding_timeout: BINDING_TIMEOUT,
+            storage_shape: vec![(0, 100), (100, 0)],
+            volume_timeout: VOLUME_TIMEOUT,
         }
     }
 
@@ -124,6 +133,12 @@ impl Profile {
     #[doc(hidden)]
     pub fn binding_timeout(&self) -> Duration {
         self.binding_timeout
+    }
+
+    /// The time for a pod's volumes to be provisioned and bound.
+    #[doc(hidden)]
+    pub fn volume_timeout(&self) -> Duration {
+        self.volume_timeout
     }
 
     /// After how many feasible nodes the search stops, in a cluster of `nodes` (upstream `numFeasibleNodesToFind`).

@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::profile::{
     DECLARED_FEATURES, DYNAMIC_RESOURCES, NODE_AFFINITY, NODE_NAME, NODE_PORTS, NODE_UNSCHEDULABLE, POD_AFFINITY,
-    RESOURCES_FIT, TAINT_TOLERATION, TOPOLOGY_SPREAD,
+    RESOURCES_FIT, TAINT_TOLERATION, TOPOLOGY_SPREAD, VOLUME_BINDING,
 };
 
 /// Why a node is no place for a pod; its `Display` is upstream's text.
@@ -88,7 +88,7 @@ impl Reason {
             | Self::VolumeZone
             | Self::ClaimUnbound
             | Self::VolumeElsewhere
-            | Self::NoVolume => "VolumeBinding",
+            | Self::NoVolume => VOLUME_BINDING,
             Self::Spread | Self::SpreadLabelMissing => TOPOLOGY_SPREAD,
             Self::Affinity | Self::AntiAffinity | Self::ExistingAntiAffinity => POD_AFFINITY,
         }

@@ -9,11 +9,12 @@ use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::profile::{
     BALANCED_ALLOCATION, DYNAMIC_RESOURCES, IMAGE_LOCALITY, NODE_AFFINITY, POD_AFFINITY, Profile, RESOURCES_FIT,
-    Strategy, TAINT_TOLERATION, TOPOLOGY_SPREAD,
+    Strategy, TAINT_TOLERATION, TOPOLOGY_SPREAD, VOLUME_BINDING,
 };
 use crate::selector::term_accepts;
 use crate::snapshot::Snapshot;
 use crate::spread::soft_costs;
+use crate::volumes::{Utilization, utilizations};
 
 /// The best score of a plugin.
 const MAX: i64 = 100;
@@ -42,6 +43,7 @@ pub(crate) fn scores(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, node
     add(NODE_AFFINITY, &|| proportional(each(&|node| preferred_node(pod, node))));
     add(POD_AFFINITY, &|| preferences(profile, snapshot, pod, nodes).map(ranged).unwrap_or_default());
     add(TOPOLOGY_SPREAD, &|| soft_costs(profile, snapshot, pod, nodes).map(cheapest).unwrap_or_default());
+    add(VOLUME_BINDING, &|| storage_capacity(profile, snapshot, pod, nodes));
     add(DYNAMIC_RESOURCES, &|| {
         claims.as_ref().map(|claims| proportional(claims.preferences(nodes))).unwrap_or_default()
     });
@@ -90,6 +92,25 @@ fn allocation(profile: &Profile, pod: &PodInfo, claims: Option<&PodClaims<'_>>, 
     // Upstream's `RequestedToCapacityRatio` leaves out scores of 0 and rounds to the nearest; the others round down.
     let rounding = if is_ratio { weights / 2 } else { 0 };
     (sum + rounding).checked_div(weights).unwrap_or(0)
+}
+
+/// `VolumeBinding`: the rounded mean of each class's score at its utilization. Empty if the pod has no open claim.
+fn storage_capacity(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, nodes: &[&Arc<NodeInfo>]) -> Vec<i64> {
+    if !snapshot.gates.capacity_scoring {
+        return Vec::new();
+    }
+
+    let of_class = |class: &Utilization| {
+        let is_full = class.capacity_bytes <= 0 || class.requested_bytes > class.capacity_bytes;
+        let utilization = if is_full { MAX } else { percent(class.requested_bytes, class.capacity_bytes) };
+        interpolate(&profile.storage_shape, utilization)
+    };
+    let of_node = |classes: Vec<Utilization>| {
+        let count = classes.len() as i64;
+        let sum: i64 = classes.iter().map(of_class).sum();
+        (sum + count / 2).checked_div(count).unwrap_or(0)
+    };
+    utilizations(snapshot, pod, nodes).into_iter().map(of_node).collect()
 }
 
 /// The value at `x` of the line through `points`, which is flat before the first and after the last.

@@ -3,6 +3,9 @@ use serde_json::{Value, json};
 use xebec_cached_pod::CachedPod;
 
 use crate::decide::Decision;
+use crate::gates::Gates;
+use crate::profile::VOLUME_BINDING;
+use crate::score::scores;
 use crate::tests::{cluster, node, pod, put_with, schedule, three};
 use crate::{Profile, Snapshot, VolumeStep};
 
@@ -150,4 +153,37 @@ fn pods_that_share_a_claim_follow_its_assumed_node() {
 
     add_open_claim(snapshot, "a");
     assert_eq!(feasible(snapshot).len(), 3);
+}
+
+/// Of n1, n2 and n3, for a pod with these claims.
+fn storage_scores(snapshot: &Snapshot, claims: &[&str]) -> Vec<i64> {
+    let volumes: Vec<_> = claims.iter().map(|name| json!({"persistentVolumeClaim": {"claimName": name}})).collect();
+    let pod = snapshot.pending(&pod("p", json!({"spec": {"volumes": volumes}})));
+    let profile = Profile { weights: [(VOLUME_BINDING, 1)].into(), ..Profile::default() };
+    scores(&profile, snapshot, &pod, &snapshot.nodes().collect::<Vec<_>>())
+}
+
+#[test]
+fn the_node_with_the_most_storage_left_scores_highest() {
+    let snapshot = &mut with_open_claims("disk");
+    assert_eq!(storage_scores(snapshot, &["a"]), [0, 0, 0], "the driver reports no capacity");
+
+    snapshot.set_csi_driver("disk", parse(json!({"spec": {"storageCapacity": true}})));
+    for (node, size) in [("n1", "1Gi"), ("n2", "4Gi"), ("n3", "10Gi")] {
+        let topology = json!({"matchLabels": {"kubernetes.io/hostname": node}});
+        let capacity = json!({"storageClassName": "late", "capacity": size, "nodeTopology": topology});
+        snapshot.set_capacity("default", node, parse(capacity));
+    }
+    assert_eq!(storage_scores(snapshot, &["a"]), [0, 75, 90]);
+    assert_eq!(storage_scores(snapshot, &["a", "b"]), [0, 50, 80]);
+    assert_eq!(storage_scores(snapshot, &[]), [0, 0, 0]);
+
+    add_free_volume(snapshot, "v", "n3", "5Gi");
+    assert_eq!(storage_scores(snapshot, &["a"]), [0, 75, 80]);
+    assert_eq!(storage_scores(snapshot, &["a", "b"]), [0, 50, 80], "only the existing volume counts on n3");
+
+    for state in [Some(false), None] {
+        snapshot.set_gates(Gates::except("StorageCapacityScoring", state));
+        assert_eq!(storage_scores(snapshot, &["a"]), [0, 0, 0]);
+    }
 }

@@ -2,6 +2,7 @@
 
 mod assumed;
 mod attachments;
+mod utilization;
 
 use imbl::{OrdMap, OrdSet};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
@@ -12,6 +13,7 @@ use xebec_api::typed::{enums::ClaimPhase, volume};
 
 use self::assumed::Assumed;
 use self::attachments::Attachments;
+pub(crate) use self::utilization::{Utilization, utilizations};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::reason::Reason;
@@ -38,8 +40,8 @@ pub(crate) struct Storage {
 
 impl Storage {
     /// Whether a claim's volume can be provisioned for a node: by the node selected earlier, the class's topologies, and the
-    /// capacity that its driver reports.
-    fn check_provisioning(&self, claim: &Claim, node: &NodeInfo) -> Result<(), Reason> {
+    /// capacity that its driver reports. Returns that capacity, if the driver reports any.
+    fn check_provisioning(&self, claim: &Claim, node: &NodeInfo) -> Result<Option<&CSIStorageCapacity>, Reason> {
         let class = self.classes.get(volume::class_of(claim)).ok_or(Reason::NoVolume)?;
         let terms = class.allowed_topologies.as_deref().unwrap_or_default();
         let accepts = |term: &k8s_openapi::api::core::v1::TopologySelectorTerm| {
@@ -55,7 +57,7 @@ impl Storage {
         }
 
         let size = requested_bytes(claim);
-        let has_room = |capacity: &Arc<CSIStorageCapacity>| {
+        let has_room = |capacity: &&Arc<CSIStorageCapacity>| {
             Some(&capacity.storage_class_name) == class.metadata.name.as_ref()
                 && capacity
                     .maximum_volume_size
@@ -69,10 +71,12 @@ impl Storage {
         };
         let reports_capacity =
             self.drivers.get(&class.provisioner).is_some_and(|driver| driver.spec.storage_capacity == Some(true));
-        if reports_capacity && !self.capacities.values().any(has_room) {
-            return Err(Reason::NoCapacity);
+        if !reports_capacity {
+            return Ok(None);
         }
-        Ok(())
+
+        let capacity = self.capacities.values().find(has_room).ok_or(Reason::NoCapacity)?;
+        Ok(Some(Arc::as_ref(capacity)))
     }
 
     /// The claims that a pod mounts, or why one of them is unusable on every node.

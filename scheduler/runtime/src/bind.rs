@@ -14,8 +14,6 @@ use xebec_cached_pod::{CachedPod, Condition};
 use xebec_client::{ObjectKey, failure};
 use xebec_scheduler_core::VolumeStep;
 
-/// Time for a pod's volumes to be provisioned (upstream's `bindTimeoutSeconds`).
-const PROVISIONING_MAX: Duration = Duration::from_secs(600);
 /// First and longest pause between two looks at a claim.
 const POLL_MIN: Duration = Duration::from_millis(50);
 const POLL_MAX: Duration = Duration::from_secs(2);
@@ -32,8 +30,8 @@ pub(crate) enum BindError {
     Claim(kube::Error),
     #[error("provisioning failed for PVC {0:?}")]
     ProvisioningFailed(String),
-    #[error("the volume of PVC {0:?} was not provisioned within {PROVISIONING_MAX:?}")]
-    ProvisioningTimeout(String),
+    #[error("the volume of PVC {0:?} was not provisioned within {1:?}")]
+    ProvisioningTimeout(String, Duration),
     /// A device's binding failure condition is true, or its binding conditions were not in time.
     #[error("{0}")]
     DeviceBinding(String),
@@ -52,7 +50,7 @@ impl BindError {
             Self::Binding(error) | Self::Claim(error) => {
                 matches!(failure::status(error), Some((400 | 403 | 422 | 500, _)))
             }
-            Self::ProvisioningFailed(_) | Self::ProvisioningTimeout(_) | Self::DeviceBinding(_) => true,
+            Self::ProvisioningFailed(_) | Self::ProvisioningTimeout(..) | Self::DeviceBinding(_) => true,
             Self::ClaimStatusDropped | Self::ClaimNotWatched(_) | Self::Interrupted => false,
         }
     }
@@ -127,9 +125,10 @@ pub(crate) async fn provisioned(
     client: &Client,
     steps: &[VolumeStep],
     node: &str,
+    timeout: Duration,
     can_bind: impl Fn() -> bool,
 ) -> Result<(), BindError> {
-    let deadline = Instant::now() + PROVISIONING_MAX;
+    let deadline = Instant::now() + timeout;
     for step in steps {
         let (VolumeStep::Reserve { claim, .. } | VolumeStep::Order { claim }) = step;
         let key = ObjectKey::of(claim.as_ref());
@@ -149,7 +148,7 @@ pub(crate) async fn provisioned(
             } else if volume::held_by(&current).is_some() {
                 break;
             } else if Instant::now() >= deadline {
-                return Err(BindError::ProvisioningTimeout(key.name));
+                return Err(BindError::ProvisioningTimeout(key.name, timeout));
             }
         }
     }

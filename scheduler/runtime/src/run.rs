@@ -21,7 +21,7 @@ use crate::state::{Informers, State};
 use crate::term::Term;
 
 /// The gates that the scheduler follows.
-const GATES: [&str; 9] = [
+const GATES: [&str; 10] = [
     "DRAConsumableCapacity",
     "DRADeviceBindingConditions",
     "DRADeviceTaintRules",
@@ -30,6 +30,7 @@ const GATES: [&str; 9] = [
     "DRAPartitionableDevices",
     "NodeDeclaredFeatures",
     "NominatedNodeNameForExpectation",
+    "StorageCapacityScoring",
     "VolumeLimitScaling",
 ];
 

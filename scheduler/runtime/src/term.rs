@@ -312,7 +312,8 @@ impl Attempt {
         if !volumes.is_empty() && !has_conditions {
             self.nominate_waiting(node).await;
         }
-        bind::provisioned(&term.client, volumes, node, || term.state.can_bind(pod, node)).await?;
+        let timeout = self.profile.0.volume_timeout();
+        bind::provisioned(&term.client, volumes, node, timeout, || term.state.can_bind(pod, node)).await?;
 
         if term.state.end_wait(pod) { Ok(()) } else { Err(BindError::Interrupted) }
     }
@@ -335,7 +336,7 @@ impl Attempt {
     /// Ends the pod's nomination too, unless its claims still wait for a volume on `node`.
     async fn report_failure(&self, error: &BindError, node: &str) {
         let pod = self.latest_pod();
-        let keeps_node = matches!(error, BindError::ProvisioningTimeout(_))
+        let keeps_node = matches!(error, BindError::ProvisioningTimeout(..))
             && pod.status.nominated_node_name.as_deref() == Some(node);
 
         let message = error.to_string();

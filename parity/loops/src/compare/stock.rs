@@ -15,7 +15,7 @@ use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
 use serde_json::json;
 use tokio::{net::TcpListener, process::Command};
-use xebec_api::{Feature, Features, Release};
+use xebec_api::Release;
 
 use crate::{
     api::{Api, http as server},
@@ -25,8 +25,6 @@ use crate::{
 pub const HEARTBEAT_PERIOD: Duration = Duration::from_secs(8);
 const BODY_BYTES_MAX: usize = 3 << 20;
 
-/// Gates that change what the stock programs write in a scenario. Each is turned off in the releases in which Xebec lacks it.
-const VISIBLE_GATES: [&str; 2] = ["NominatedNodeNameForExpectation", "StorageCapacityScoring"];
 const CONTROLLER_FLAGS: [&str; 15] = [
     // A node's TTL follows the number of nodes, and so of scenarios that run at once.
     "--controllers=*,-ttl-controller,-root-ca-certificate-publisher-controller,-validatingadmissionpolicy-status-controller",
@@ -49,15 +47,11 @@ const CONTROLLER_FLAGS: [&str; 15] = [
 ];
 
 fn common_flags(release: Release) -> Vec<String> {
-    // The API server in memory has no watch-lists.
-    let mut gates = vec!["WatchListClient=false".to_owned()];
-    let missing = VISIBLE_GATES.into_iter().filter(|gate| Features::of(release).state(gate) == Feature::Missing);
-    gates.extend(missing.map(|gate| format!("{gate}=false")));
-
     vec![
         "--secure-port=0".to_owned(),
         format!("--emulated-version={release}"),
-        format!("--feature-gates={}", gates.join(",")),
+        // The API server in memory has no watch-lists.
+        "--feature-gates=WatchListClient=false".to_owned(),
     ]
 }
 

@@ -6,7 +6,9 @@ use serde_json::{Map, Value};
 use std::time::Duration;
 
 use super::{ConfigError, decode, invalid, require};
-use crate::profile::{DYNAMIC_RESOURCES, POD_AFFINITY, Profile, RESOURCES_FIT, Strategy, TOPOLOGY_SPREAD};
+use crate::profile::{
+    DYNAMIC_RESOURCES, POD_AFFINITY, Profile, RESOURCES_FIT, Strategy, TOPOLOGY_SPREAD, VOLUME_BINDING,
+};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -96,6 +98,14 @@ struct DynamicResourcesArgs {
     binding_timeout: Option<String>,
 }
 
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct VolumeBindingArgs {
+    bind_timeout_seconds: Option<u32>,
+    #[serde(default)]
+    shape: Vec<Point>,
+}
+
 pub(super) fn apply(configs: &[PluginConfig], profile: &mut Profile, field: &str) -> Result<(), ConfigError> {
     for (index, config) in configs.iter().enumerate() {
         let field = &format!("{field}[{index}]");
@@ -110,6 +120,7 @@ pub(super) fn apply(configs: &[PluginConfig], profile: &mut Profile, field: &str
             RESOURCES_FIT => resources_fit(decode(&args, at)?, profile, field)?,
             TOPOLOGY_SPREAD => spread(decode(&args, at)?, profile, field)?,
             DYNAMIC_RESOURCES => dynamic_resources(decode(&args, at)?, profile, at)?,
+            VOLUME_BINDING => volume_binding(decode(&args, at)?, profile, field)?,
             POD_AFFINITY => {
                 let weight = decode::<PodAffinityArgs>(&args, at)?.hard_pod_affinity_weight.unwrap_or(1);
                 require(weight <= 100, field, "hardPodAffinityWeight must be between 0 and 100")?;
@@ -139,14 +150,29 @@ fn resources_fit(args: ResourcesFitArgs, profile: &mut Profile, field: &str) -> 
         (StrategyType::LeastAllocated, None) => {}
         (StrategyType::MostAllocated, None) => profile.strategy = Strategy::MostAllocated,
         (StrategyType::RequestedToCapacityRatio, Some(Ratio { shape })) => {
-            let is_valid = !shape.is_empty()
-                && shape.is_sorted_by(|a, b| a.utilization < b.utilization)
-                && shape.iter().all(|point| point.utilization <= 100 && point.score <= 10);
-            require(is_valid, field, "shape needs increasing utilizations from 0 to 100, with scores from 0 to 10")?;
-            let points = shape.iter().map(|point| (i64::from(point.utilization), i64::from(point.score) * 10));
-            profile.strategy = Strategy::Ratio(points.collect());
+            profile.strategy = Strategy::Ratio(points(&shape, field)?);
         }
         _ => return Err(invalid(field, "requestedToCapacityRatio must be set exactly for the type of that name")),
+    }
+    Ok(())
+}
+
+/// A shape, with its scores scaled to 100.
+fn points(shape: &[Point], field: &str) -> Result<Vec<(i64, i64)>, ConfigError> {
+    let is_valid = !shape.is_empty()
+        && shape.is_sorted_by(|a, b| a.utilization < b.utilization)
+        && shape.iter().all(|point| point.utilization <= 100 && point.score <= 10);
+    require(is_valid, field, "shape needs increasing utilizations from 0 to 100, with scores from 0 to 10")?;
+
+    Ok(shape.iter().map(|point| (i64::from(point.utilization), i64::from(point.score) * 10)).collect())
+}
+
+fn volume_binding(args: VolumeBindingArgs, profile: &mut Profile, field: &str) -> Result<(), ConfigError> {
+    if let Some(seconds) = args.bind_timeout_seconds {
+        profile.volume_timeout = Duration::from_secs(seconds.into());
+    }
+    if !args.shape.is_empty() {
+        profile.storage_shape = points(&args.shape, field)?;
     }
     Ok(())
 }

@@ -4,10 +4,10 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 
 use super::{ConfigError, invalid, require};
-use crate::profile::{DECLARED_FEATURES, DYNAMIC_RESOURCES, FILTERS, PREEMPTION, Profile, SCORES};
+use crate::profile::{DECLARED_FEATURES, DYNAMIC_RESOURCES, FILTERS, PREEMPTION, Profile, SCORES, VOLUME_BINDING};
 
 /// Filter plugins that always run.
-const FIXED_FILTERS: [&str; 3] = ["VolumeRestrictions", "NodeVolumeLimits", "VolumeBinding"];
+const FIXED_FILTERS: [&str; 3] = ["VolumeRestrictions", "NodeVolumeLimits", VOLUME_BINDING];
 /// Plugins of other extension points that always run.
 const FIXED_OTHERS: [&str; 3] = ["SchedulingGates", "PrioritySort", "DefaultBinder"];
 /// Default plugins of upstream that may be disabled at any extension point, also where they do not run here.
@@ -90,7 +90,7 @@ impl Plugins {
         {
             let first = set.resolve(known, second, &at(point))?;
             // Files that were written before these plugins existed here must stay valid.
-            for name in [DYNAMIC_RESOURCES, DECLARED_FEATURES] {
+            for name in [DYNAMIC_RESOURCES, DECLARED_FEATURES, VOLUME_BINDING] {
                 if !first.contains_key(name) {
                     second.remove(name);
                 }

@@ -141,3 +141,15 @@ fn the_timeouts_of_device_allocation_are_read_and_checked() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn the_shape_and_the_timeout_of_volume_binding_are_read_and_checked() {
+    let shape = json!([{"utilization": 0, "score": 0}, {"utilization": 100, "score": 10}]);
+    let packing = profile(with_args("VolumeBinding", json!({"bindTimeoutSeconds": 30, "shape": shape})));
+    assert_eq!(packing.storage_shape, [(0, 0), (100, 100)]);
+    assert_eq!(packing.volume_timeout(), Duration::from_secs(30));
+
+    let too_high = with_args("VolumeBinding", json!({"shape": [{"utilization": 0, "score": 11}]}));
+    let error = config(json!({"profiles": [too_high]})).unwrap_err();
+    assert!(error.contains("scores from 0 to 10"), "{error}");
+}
