@@ -226,8 +226,10 @@ impl SchedulingQueue {
             return;
         }
 
+        // The pause counts from now, or an attempt that takes longer than it would be repeated without one.
         if transient {
-            return self.retry(key, now);
+            let attempts = entry.attempts;
+            return self.back_off_after(key, attempts, now);
         }
         if entry.seen != self.changes {
             return self.retry_unschedulable(key, now);
@@ -242,7 +244,7 @@ impl SchedulingQueue {
         }
     }
 
-    /// Keeps a pod that was just added from being tried before the pause is over that follows so many failures in a row.
+    /// Keeps a pod from being tried before the pause is over that follows so many failures in a row.
     #[doc(hidden)]
     pub fn back_off_after(&mut self, key: &str, failures: u32, now: Duration) {
         let until = now + self.pause_after(failures);
@@ -265,21 +267,14 @@ impl SchedulingQueue {
     }
 
     fn retry_unschedulable(&mut self, key: &str, now: Duration) {
-        self.retry(key, now);
-        if let Some(entry) = self.entries.get(key)
-            && entry.waiting != Waiting::Active
-        {
-            self.early.insert((entry.tried, key.to_owned()));
-        }
-    }
-
-    fn retry(&mut self, key: &str, now: Duration) {
         let Some(entry) = self.entries.get(key) else { return };
-        let until = entry.tried + self.pause_after(entry.attempts);
+        let tried = entry.tried;
+        let until = tried + self.pause_after(entry.attempts);
         if until <= now {
             self.activate(key);
         } else {
             self.wait(key, Waiting::Backoff(until), until);
+            self.early.insert((tried, key.to_owned()));
         }
     }
 
@@ -393,5 +388,18 @@ mod tests {
         assert!(queue.pop(s(0)).is_some());
         queue.failed("a", false, s(0));
         assert_eq!(queue.pop(s(300)).as_deref(), Some("a"));
+    }
+
+    #[test]
+    fn a_slow_attempt_is_not_repeated_before_it_ends_and_an_error_then_has_its_pause() {
+        let mut queue = SchedulingQueue::new();
+        queue.add("a", 0, 0);
+        assert!(queue.pop(s(0)).is_some());
+
+        queue.changed(s(20));
+        assert_eq!(queue.pop(s(30)), None);
+
+        queue.failed("a", true, s(30));
+        assert_eq!(queue.next_due(), Some(s(31)));
     }
 }

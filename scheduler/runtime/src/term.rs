@@ -376,7 +376,15 @@ impl Attempt {
         } else {
             Retry::Event(QueueingHint::of(&self.profile.0, info))
         };
-        term.state.failed(name, retry);
+
+        // A preemptor's attempt lasts until its evictions are written. Tried again before that, it could choose further victims.
+        let eviction = match preemption {
+            Some(preemption) => Some((preemption, retry)),
+            None => {
+                term.state.failed(name, retry);
+                None
+            }
+        };
 
         let (result, reason) =
             if unfit.error().is_some() { ("error", "SchedulerError") } else { ("unschedulable", "Unschedulable") };
@@ -389,9 +397,10 @@ impl Attempt {
             {
                 tracing::warn!(error = with_causes(&error), "failed to update the PodScheduled condition");
             }
-            if let Some(preemption) = preemption {
+            if let Some((preemption, retry)) = eviction {
                 self.displace(&displaced).await;
-                self.evict(&preemption).await;
+                let are_evicted = self.evict(&preemption).await;
+                self.term.state.failed(&self.key.to_string(), if are_evicted { retry } else { Retry::Backoff });
             }
         }
         .boxed()
@@ -412,7 +421,8 @@ impl Attempt {
         }
     }
 
-    async fn evict(&self, preemption: &Preemption) {
+    /// Returns false if a victim stays.
+    async fn evict(&self, preemption: &Preemption) -> bool {
         let (term, uid) = (&self.term, self.pod.metadata.uid.as_deref().unwrap_or_default());
         term.metrics.preemption_victims.observe(preemption.victims.len() as f64);
 
@@ -442,9 +452,6 @@ impl Attempt {
                 }
             }
         }
-
-        if has_failed {
-            term.state.failed(&self.key.to_string(), Retry::Backoff);
-        }
+        !has_failed
     }
 }
