@@ -36,6 +36,8 @@ pub enum Reason {
     Devices(String),
     /// `DynamicResources`: an allocated claim's devices cannot be used on the node.
     DevicesElsewhere,
+    /// `DynamicResources`: the search for devices has used up its steps or its time.
+    SearchTooLong,
     /// `DynamicResources`: a mistake in a claim, which ends the attempt on every node.
     DeviceError(String),
     /// `VolumeBinding`: why the pod cannot use one of its claims on any node, in upstream's words.
@@ -79,7 +81,7 @@ impl Reason {
             Self::PortTaken => NODE_PORTS,
             Self::Resource(_) => RESOURCES_FIT,
             Self::FeaturesMissing => DECLARED_FEATURES,
-            Self::Devices(_) | Self::DevicesElsewhere | Self::DeviceError(_) => DYNAMIC_RESOURCES,
+            Self::Devices(_) | Self::DevicesElsewhere | Self::SearchTooLong | Self::DeviceError(_) => DYNAMIC_RESOURCES,
             Self::ClaimUnusable(_)
             | Self::ClaimInUse
             | Self::DriverMissing(_)
@@ -118,6 +120,7 @@ impl Reason {
             | Self::FeaturesMissing
             | Self::Devices(_)
             | Self::DevicesElsewhere
+            | Self::SearchTooLong
             | Self::DeviceError(_)
             | Self::ClaimUnusable(_)
             | Self::NoCapacity
@@ -144,6 +147,7 @@ impl fmt::Display for Reason {
             Self::NotNamed => f.write_str("node(s) didn't satisfy plugin(s) [NodeAffinity]"),
             Self::FeaturesMissing => f.write_str("node(s) didn't match Pod's required features"),
             Self::DevicesElsewhere => f.write_str("resourceclaim not available on the node"),
+            Self::SearchTooLong => f.write_str("timed out trying to allocate devices"),
             Self::DeviceError(what) => write!(f, "running \"DynamicResources\" filter plugin: {what}"),
             Self::ClaimInUse => f.write_str(
                 "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod",

@@ -167,18 +167,18 @@ impl fmt::Display for Reason {
 }
 
 /// The later reasons that have no values.
-const FIXED: [Complete; 7] = [
+const FIXED: [Complete; 8] = [
     Complete::NotNamed,
     Complete::FeaturesMissing,
     Complete::DevicesElsewhere,
+    Complete::SearchTooLong,
     Complete::ClaimInUse,
     Complete::AttachLimit,
     Complete::NoCapacity,
     Complete::VolumeZone,
 ];
 /// How the texts of [`Complete::Devices`] begin.
-const DEVICE_TEXTS: [&str; 5] =
-    ["resourceclaim ", "request ", "cannot allocate", "invalid resource pools", "timed out"];
+const DEVICE_TEXTS: [&str; 4] = ["resourceclaim ", "request ", "cannot allocate", "invalid resource pools"];
 
 /// The reason that has this text.
 fn parse(text: String) -> Complete {

@@ -361,6 +361,8 @@ impl Attempt {
         unfit: &Unfit,
     ) -> BoxFuture<'static, ()> {
         let term = &self.term;
+        let has_timed_out = snapshot.has_timed_out(unfit);
+
         term.metrics.preemption_attempts.inc();
         let began = Instant::now();
         let PostFilter { preemption, nominated, displaced, message, awaits_pods, .. } =
@@ -369,7 +371,9 @@ impl Attempt {
 
         term.state.nominate(name, &self.pod, nominated.as_deref());
         let plugins = unfit.plugins();
-        let retry = if awaits_pods || plugins.contains("InterPodAffinity") || plugins.contains("PodTopologySpread") {
+        let retry = if has_timed_out {
+            Retry::Backoff
+        } else if awaits_pods || plugins.contains("InterPodAffinity") || plugins.contains("PodTopologySpread") {
             Retry::AnyPodEvent
         } else if nominated.is_some() {
             Retry::Event(None)
@@ -386,8 +390,8 @@ impl Attempt {
             }
         };
 
-        let (result, reason) =
-            if unfit.error().is_some() { ("error", "SchedulerError") } else { ("unschedulable", "Unschedulable") };
+        let is_error = has_timed_out || unfit.error().is_some();
+        let (result, reason) = if is_error { ("error", "SchedulerError") } else { ("unschedulable", "Unschedulable") };
         self.finish(result);
 
         async move {

@@ -252,6 +252,13 @@ impl Snapshot {
         })
     }
 
+    /// Whether this copy's deadline has cut a search for devices short, so that the next attempt may succeed without any change.
+    /// A search that has only used up its steps would do so again.
+    #[doc(hidden)]
+    pub fn has_timed_out(&self, unfit: &Unfit) -> bool {
+        self.devices.is_past_deadline() && unfit.refused.values().flatten().any(|one| *one == Reason::SearchTooLong)
+    }
+
     /// A claim that no other pod uses, and whose devices keep this pod from a node on which it would fit.
     #[doc(hidden)]
     pub fn blocking_claim(&self, pod: &PodInfo, unfit: &Unfit) -> Option<Arc<ResourceClaim>> {

@@ -40,6 +40,7 @@ impl From<AllocationError> for crate::reason::Reason {
     fn from(error: AllocationError) -> Self {
         match error {
             AllocationError::Invalid(what) => Self::DeviceError(what),
+            AllocationError::SearchTooLong => Self::SearchTooLong,
             other => Self::Devices(other.to_string()),
         }
     }

@@ -231,3 +231,19 @@ fn a_search_ends_at_its_deadline() {
 
     assert_eq!(outcome(snapshot, any(1)), "0/3 nodes are available: 3 timed out trying to allocate devices.");
 }
+
+#[test]
+fn only_a_search_that_its_deadline_ends_is_a_passing_error() {
+    let has_timed_out = |snapshot: &mut Snapshot, devices: Value| {
+        assert!(outcome(snapshot, devices).contains("timed out trying to allocate devices"));
+        let Decision::Unfit(unfit) = schedule(snapshot, &user_of("c")) else { panic!("the search has ended") };
+        snapshot.has_timed_out(&unfit)
+    };
+
+    let too_many_steps = json!({"requests": [exactly("a", 16, "index >= 0"), exactly("b", 1, "index < 0")]});
+    assert!(!has_timed_out(&mut cluster(64), too_many_steps));
+
+    let late = &mut cluster(1);
+    late.devices.end_searches_when(|| true);
+    assert!(has_timed_out(late, any(1)));
+}
