@@ -20,7 +20,7 @@ use crate::volumes::{Utilization, utilizations};
 const MAX: i64 = 100;
 /// Images smaller than this are as good as absent, in bytes (upstream `minThreshold`).
 const IMAGE_BYTES_MIN: i64 = 23 * 1024 * 1024;
-/// Images larger than this, per container, count no more, in bytes (upstream `maxContainerThreshold`).
+/// Images larger than this, per container or volume, count no more, in bytes (upstream `maxContainerThreshold`).
 const IMAGE_BYTES_MAX: i64 = 1000 * 1024 * 1024;
 
 /// The score of each node, in the order given.
@@ -162,10 +162,9 @@ fn percent(part: i64, whole: i64) -> i64 {
 /// The size of the pod's images on each node. Each counts by the fraction of nodes that have it, so that the first node
 /// to pull an image does not attract all of its pods.
 fn image_locality(snapshot: &Snapshot, pod: &PodInfo, nodes: &[&Arc<NodeInfo>]) -> Vec<i64> {
-    let containers = || pod.spec.containers.iter().chain(pod.spec.init_containers.iter().flatten());
     let mut totals = vec![0_i64; nodes.len()];
 
-    for image in containers().filter_map(|container| container.image.as_deref()) {
+    for image in images(pod).flatten() {
         // A name without tag or digest means `latest`.
         let tagged = image.rsplit('/').next().is_some_and(|last| last.contains([':', '@']));
         let normalized = if tagged { image } else { &format!("{image}:latest") };
@@ -178,10 +177,17 @@ fn image_locality(snapshot: &Snapshot, pod: &PodInfo, nodes: &[&Arc<NodeInfo>]) 
         }
     }
 
-    let containers = i64::try_from(containers().count()).unwrap_or(1).max(1);
-    let most = IMAGE_BYTES_MAX.saturating_mul(containers);
+    let count = i64::try_from(images(pod).count()).unwrap_or(1).max(1);
+    let most = IMAGE_BYTES_MAX.saturating_mul(count);
     let score = |bytes: i64| percent(bytes.clamp(IMAGE_BYTES_MIN, most) - IMAGE_BYTES_MIN, most - IMAGE_BYTES_MIN);
     totals.into_iter().map(score).collect()
+}
+
+/// One for each container and each image volume.
+fn images(pod: &PodInfo) -> impl Iterator<Item = Option<&str>> {
+    let containers = pod.spec.containers.iter().chain(pod.spec.init_containers.iter().flatten());
+    let volumes = pod.spec.volumes.iter().flatten().filter_map(|volume| volume.image.as_ref());
+    containers.map(|container| container.image.as_deref()).chain(volumes.map(|source| source.reference.as_deref()))
 }
 
 /// How many `PreferNoSchedule` taints the pod does not tolerate.

@@ -1,6 +1,6 @@
 use serde_json::{Value, json};
 
-use crate::profile::{BALANCED_ALLOCATION, RESOURCES_FIT, Strategy};
+use crate::profile::{BALANCED_ALLOCATION, IMAGE_LOCALITY, RESOURCES_FIT, Strategy};
 use crate::tests::{cluster, cpu, node, pod, put_with, three};
 use crate::{PodInfo, Profile};
 
@@ -68,4 +68,20 @@ fn a_relabelled_pod_keeps_its_anti_affinity() {
 fn huge_pages_count_at_the_pod_level() {
     let pod = pod("p", json!({"spec": {"resources": {"requests": {"hugepages-2Mi": "2Mi"}}}}));
     assert!(put_with(&Profile::default(), &mut three(), pod).contains("Insufficient hugepages-2Mi"));
+}
+
+#[test]
+fn an_image_volume_scores_as_a_containers_image() {
+    let images = json!({"status": {"images": [{"names": ["big:latest"], "sizeBytes": 1_048_576_000}]}});
+    let snapshot = cluster(&[node("n", "a", images)]);
+    let nodes: Vec<_> = snapshot.nodes().collect();
+    let profile = Profile { weights: [(IMAGE_LOCALITY, 1)].into(), ..Profile::default() };
+
+    for spec in [
+        json!({"containers": [{"name": "c", "image": "absent"}, {"name": "d", "image": "big"}]}),
+        json!({"containers": [{"name": "c", "image": "absent"}], "volumes": [{"image": {"reference": "big"}}]}),
+    ] {
+        let pod = PodInfo::of(&pod("p", json!({"spec": spec})));
+        assert_eq!(crate::score::scores(&profile, &snapshot, &pod, &nodes), [49], "{spec}");
+    }
 }
