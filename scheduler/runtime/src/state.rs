@@ -183,7 +183,8 @@ impl State {
     /// Reserves room for a pending pod on `node`, or ends its reservation.
     pub(crate) fn nominate(&self, key: &str, pod: &CachedPod, node: Option<&str>) {
         let mut inner = self.inner.lock();
-        if inner.queue.contains(key) {
+        // A pod that was deleted during its attempt would keep the room for ever. A new pod of its name has had no attempt.
+        if node.is_none() || inner.queue.attempts(key).is_some() {
             inner.nominate(pod, node, self.now());
         }
     }
@@ -406,5 +407,39 @@ mod tests {
 
         assert!(state.end_wait(&second));
         assert!(!state.preempt_waiting("second"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pod_that_is_replaced_during_its_attempt_leaves_nothing_on_a_node() {
+        let state = leader();
+        let (key, old) = add_pod(&state, "p", "1");
+        state.next().unwrap();
+
+        let mut new = CachedPod::clone(&old);
+        new.metadata.uid = Some("new".to_owned());
+        state.pod_changed(&Change { key: key.clone(), old: Some(old.clone()), new: Some(Arc::new(new)) });
+
+        state.nominate("n/p", &old, Some("a"));
+        assert!(state.assume(&key, Arc::new(PodInfo::of(&old)), "a").is_none());
+        state.failed("n/p", Retry::Event(None));
+
+        let (next, snapshot) = state.next().unwrap();
+        assert_eq!(next, "n/p");
+        assert_eq!((snapshot.nominated_node("p"), snapshot.pod_count()), (None, 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_change_of_a_nominated_pod_wakes_the_others() {
+        let state = leader();
+        let (key, old) = add_unschedulable(&state, "nominee");
+        state.nominate("n/nominee", &old, Some("a"));
+        add_unschedulable(&state, "other");
+        assert_eq!(state.sizes().unschedulable, 2);
+
+        let mut new = CachedPod::clone(&old);
+        new.metadata.labels = Some([("app".to_owned(), "changed".to_owned())].into());
+        state.pod_changed(&Change { key, old: Some(old), new: Some(Arc::new(new)) });
+
+        assert_eq!(state.sizes().unschedulable, 0);
     }
 }

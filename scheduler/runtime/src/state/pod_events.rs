@@ -109,6 +109,7 @@ impl State {
                     let event = if inner.queue.contains(&key) { "UnscheduledPodUpdate" } else { "UnscheduledPodAdd" };
                     crate::metrics::count_incoming(event, "active");
                     inner.enqueue(&key, pod);
+                    inner.update_nominee(pod, now);
                 }
             }
         }
@@ -118,6 +119,15 @@ impl State {
 }
 
 impl Inner {
+    /// A nominated pod counts on its node, so a change of its labels or requests may help other pods.
+    fn update_nominee(&mut self, pod: &CachedPod, now: Duration) {
+        let uid = pod.metadata.uid.as_deref().unwrap_or_default();
+        if let Some(node) = self.snapshot.nominated_node(uid).map(str::to_owned) {
+            self.snapshot.set_nomination(pod, &node);
+            self.queue.changed(now);
+        }
+    }
+
     fn gone(&mut self, pod: &CachedPod, key: &str, now: Duration) {
         let uid = pod.metadata.uid.clone().unwrap_or_default();
         self.assumed.remove(&uid);
