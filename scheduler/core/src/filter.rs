@@ -11,6 +11,7 @@ use crate::profile::{
     NODE_AFFINITY, NODE_NAME, NODE_PORTS, NODE_UNSCHEDULABLE, Profile, RESOURCES_FIT, TAINT_TOLERATION,
 };
 use crate::reason::Reason;
+use crate::selector::term_accepts;
 
 /// The taint that goes with `spec.unschedulable`.
 static UNSCHEDULABLE_TAINT: LazyLock<Taint> = LazyLock::new(|| Taint {
@@ -65,6 +66,12 @@ fn rejection<'a>(profile: &Profile, pod: &PodInfo, node: &'a NodeInfo) -> Option
         return Some(Rejection::Taint(taint));
     }
 
+    if let Some(required) = &profile.added_affinity.required_during_scheduling_ignored_during_execution
+        && !required.node_selector_terms.iter().any(|term| term_accepts(term, &node.name, &node.labels))
+        && runs(NODE_AFFINITY)
+    {
+        return Some(Rejection::Other(Reason::AddedAffinity));
+    }
     if !node_affinity_accepts(&pod.spec, node) && runs(NODE_AFFINITY) {
         return Some(Rejection::Other(Reason::NodeAffinity));
     }

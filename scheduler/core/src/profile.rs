@@ -1,6 +1,6 @@
 //! A scheduling profile: which plugins run for the pods of one `schedulerName`, with which weights and arguments.
 
-use k8s_openapi::api::core::v1::TopologySpreadConstraint;
+use k8s_openapi::api::core::v1::{NodeAffinity, TopologySpreadConstraint};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -76,6 +76,8 @@ pub struct Profile {
     pub(crate) strategy: Strategy,
     /// The resources that `NodeResourcesFit` scores, with their weights.
     pub(crate) scored_resources: Vec<(String, i64)>,
+    /// Holds for all its pods, beside their own.
+    pub(crate) added_affinity: NodeAffinity,
     /// Spread constraints for pods without any; `None` for the system's.
     pub(crate) default_spread: Option<Vec<TopologySpreadConstraint>>,
     /// Weight of another pod's required affinity towards the pod that is being scheduled.
@@ -104,6 +106,7 @@ impl Profile {
             percentage_of_nodes: 0,
             strategy: Strategy::LeastAllocated,
             scored_resources: vec![("cpu".to_owned(), 1), ("memory".to_owned(), 1)],
+            added_affinity: NodeAffinity::default(),
             default_spread: None,
             hard_affinity_weight: 1,
             filter_timeout: Some(FILTER_TIMEOUT),

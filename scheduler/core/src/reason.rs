@@ -30,6 +30,8 @@ pub enum Reason {
     Resource(String),
     /// `NodeAffinity`: the pod's affinity lists its nodes by name, and this is none of them.
     NotNamed,
+    /// `NodeAffinity`: the profile's `addedAffinity` does not match.
+    AddedAffinity,
     /// `NodeDeclaredFeatures`: the node lacks a feature that the pod needs.
     FeaturesMissing,
     /// `DynamicResources`: why a claim gets no devices, or cannot be used, in upstream's words.
@@ -77,7 +79,7 @@ impl Reason {
             Self::Unschedulable => NODE_UNSCHEDULABLE,
             Self::OtherNodeRequested => NODE_NAME,
             Self::Tainted { .. } => TAINT_TOLERATION,
-            Self::NodeAffinity | Self::NotNamed => NODE_AFFINITY,
+            Self::NodeAffinity | Self::NotNamed | Self::AddedAffinity => NODE_AFFINITY,
             Self::PortTaken => NODE_PORTS,
             Self::Resource(_) => RESOURCES_FIT,
             Self::FeaturesMissing => DECLARED_FEATURES,
@@ -117,6 +119,7 @@ impl Reason {
             | Self::Tainted { .. }
             | Self::NodeAffinity
             | Self::NotNamed
+            | Self::AddedAffinity
             | Self::FeaturesMissing
             | Self::Devices(_)
             | Self::DevicesElsewhere
@@ -145,6 +148,7 @@ impl fmt::Display for Reason {
             Self::PortTaken => f.write_str("node(s) didn't have free ports for the requested pod ports"),
             Self::Resource(what) | Self::Devices(what) | Self::ClaimUnusable(what) => f.write_str(what),
             Self::NotNamed => f.write_str("node(s) didn't satisfy plugin(s) [NodeAffinity]"),
+            Self::AddedAffinity => f.write_str("node(s) didn't match scheduler-enforced node affinity"),
             Self::FeaturesMissing => f.write_str("node(s) didn't match Pod's required features"),
             Self::DevicesElsewhere => f.write_str("resourceclaim not available on the node"),
             Self::SearchTooLong => f.write_str("timed out trying to allocate devices"),

@@ -167,8 +167,9 @@ impl fmt::Display for Reason {
 }
 
 /// The later reasons that have no values.
-const FIXED: [Complete; 8] = [
+const FIXED: [Complete; 9] = [
     Complete::NotNamed,
+    Complete::AddedAffinity,
     Complete::FeaturesMissing,
     Complete::DevicesElsewhere,
     Complete::SearchTooLong,

@@ -40,7 +40,7 @@ pub(crate) fn scores(profile: &Profile, snapshot: &Snapshot, pod: &PodInfo, node
     add(BALANCED_ALLOCATION, &|| each(&|node| balanced(pod, node)));
     add(IMAGE_LOCALITY, &|| image_locality(snapshot, pod, nodes));
     add(TAINT_TOLERATION, &|| reversed(each(&|node| untolerated(pod, node))));
-    add(NODE_AFFINITY, &|| proportional(each(&|node| preferred_node(pod, node))));
+    add(NODE_AFFINITY, &|| proportional(each(&|node| preferred_node(profile, pod, node))));
     add(POD_AFFINITY, &|| preferences(profile, snapshot, pod, nodes).map(ranged).unwrap_or_default());
     add(TOPOLOGY_SPREAD, &|| soft_costs(profile, snapshot, pod, nodes).map(cheapest).unwrap_or_default());
     add(VOLUME_BINDING, &|| storage_capacity(profile, snapshot, pod, nodes));
@@ -197,11 +197,14 @@ fn untolerated(pod: &PodInfo, node: &NodeInfo) -> i64 {
     i64::try_from(soft.filter(|taint| !is_tolerated(taint, tolerations)).count()).unwrap_or(i64::MAX)
 }
 
-/// The weights of the preferred node affinity terms the node meets.
-fn preferred_node(pod: &PodInfo, node: &NodeInfo) -> i64 {
+/// The weights of the preferred node affinity terms that the node meets: the pod's and the profile's.
+fn preferred_node(profile: &Profile, pod: &PodInfo, node: &NodeInfo) -> i64 {
     let affinity = pod.spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
     let preferred = affinity.and_then(|a| a.preferred_during_scheduling_ignored_during_execution.as_ref());
-    let met = preferred.into_iter().flatten().filter(|term| term_accepts(&term.preference, &node.name, &node.labels));
+    let added = profile.added_affinity.preferred_during_scheduling_ignored_during_execution.as_ref();
+
+    let terms = preferred.into_iter().chain(added).flatten();
+    let met = terms.filter(|term| term_accepts(&term.preference, &node.name, &node.labels));
     met.map(|term| i64::from(term.weight)).sum()
 }
 

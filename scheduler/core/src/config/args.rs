@@ -1,13 +1,15 @@
 //! `profiles[].pluginConfig`: the arguments of plugins.
 
-use k8s_openapi::api::core::v1::TopologySpreadConstraint;
+use k8s_openapi::api::core::v1::{NodeAffinity, NodeSelectorRequirement, TopologySpreadConstraint};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use std::time::Duration;
+use xebec_api::selector::Operator;
 
 use super::{ConfigError, decode, invalid, require};
 use crate::profile::{
-    DYNAMIC_RESOURCES, POD_AFFINITY, Profile, RESOURCES_FIT, Strategy, TOPOLOGY_SPREAD, VOLUME_BINDING,
+    DYNAMIC_RESOURCES, NODE_AFFINITY, POD_AFFINITY, PREEMPTION, Profile, RESOURCES_FIT, Strategy, TOPOLOGY_SPREAD,
+    VOLUME_BINDING,
 };
 
 #[derive(Deserialize)]
@@ -106,6 +108,19 @@ struct VolumeBindingArgs {
     shape: Vec<Point>,
 }
 
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct NodeAffinityArgs {
+    added_affinity: Option<Value>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct PreemptionArgs {
+    min_candidate_nodes_percentage: Option<u8>,
+    min_candidate_nodes_absolute: Option<u32>,
+}
+
 pub(super) fn apply(configs: &[PluginConfig], profile: &mut Profile, field: &str) -> Result<(), ConfigError> {
     for (index, config) in configs.iter().enumerate() {
         let field = &format!("{field}[{index}]");
@@ -121,6 +136,8 @@ pub(super) fn apply(configs: &[PluginConfig], profile: &mut Profile, field: &str
             TOPOLOGY_SPREAD => spread(decode(&args, at)?, profile, field)?,
             DYNAMIC_RESOURCES => dynamic_resources(decode(&args, at)?, profile, at)?,
             VOLUME_BINDING => volume_binding(decode(&args, at)?, profile, field)?,
+            NODE_AFFINITY => node_affinity(decode(&args, at)?, profile, at)?,
+            PREEMPTION => preemption(decode(&args, at)?, at)?,
             POD_AFFINITY => {
                 let weight = decode::<PodAffinityArgs>(&args, at)?.hard_pod_affinity_weight.unwrap_or(1);
                 require(weight <= 100, field, "hardPodAffinityWeight must be between 0 and 100")?;
@@ -175,6 +192,51 @@ fn volume_binding(args: VolumeBindingArgs, profile: &mut Profile, field: &str) -
         profile.storage_shape = points(&args.shape, field)?;
     }
     Ok(())
+}
+
+fn node_affinity(args: NodeAffinityArgs, profile: &mut Profile, field: &str) -> Result<(), ConfigError> {
+    let Some(given) = args.added_affinity else { return Ok(()) };
+    let field = &format!("{field}.addedAffinity");
+
+    // The types of k8s-openapi skip an unknown field, and fill in a missing one.
+    let affinity: NodeAffinity = decode(&given, field)?;
+    let known = serde_json::json!(affinity);
+    require(known == given, field, "has an unknown field, or lacks a required one")?;
+
+    let required = affinity.required_during_scheduling_ignored_during_execution.iter();
+    let preferred = affinity.preferred_during_scheduling_ignored_during_execution.iter().flatten();
+    let terms = required.flat_map(|all| &all.node_selector_terms).chain(preferred.map(|term| &term.preference));
+    for term in terms {
+        let mut requirements = term.match_expressions.iter().chain(&term.match_fields).flatten();
+        if let Some(NodeSelectorRequirement { key, operator, .. }) = requirements.find(|one| !is_valid(one)) {
+            return Err(invalid(
+                field,
+                format!("the operator {operator:?} of {key:?} is unknown, or has wrong values"),
+            ));
+        }
+    }
+
+    profile.added_affinity = affinity;
+    Ok(())
+}
+
+fn is_valid(requirement: &NodeSelectorRequirement) -> bool {
+    let values = requirement.values.as_deref().unwrap_or_default();
+    match Operator::from_name(&requirement.operator) {
+        Some(Operator::In | Operator::NotIn) => !values.is_empty(),
+        Some(Operator::Exists | Operator::DoesNotExist) => values.is_empty(),
+        Some(Operator::GreaterThan | Operator::LessThan) => matches!(values, [only] if only.parse::<i64>().is_ok()),
+        None => false,
+    }
+}
+
+/// Every node is searched for victims, which meets any minimum.
+fn preemption(args: PreemptionArgs, field: &str) -> Result<(), ConfigError> {
+    let percentage = args.min_candidate_nodes_percentage;
+    require(percentage.is_none_or(|given| given <= 100), field, "minCandidateNodesPercentage must be at most 100")?;
+
+    let are_both_zero = percentage == Some(0) && args.min_candidate_nodes_absolute == Some(0);
+    require(!are_both_zero, field, "minCandidateNodesPercentage and minCandidateNodesAbsolute cannot both be 0")
 }
 
 fn dynamic_resources(args: DynamicResourcesArgs, profile: &mut Profile, field: &str) -> Result<(), ConfigError> {

@@ -52,7 +52,9 @@ fn what_cannot_be_honoured_is_rejected_by_name() {
         (plugins("multiPoint", "disabled", "VolumeBinding"), "plugin VolumeBinding cannot be disabled"),
         (plugins("preScore", "disabled", "*"), "cannot be disabled at this extension point alone"),
         (plugins("bind", "disabled", "*"), "`bind`"),
-        (of_profile(with_args("NodeAffinity", json!({}))), "arguments for plugin \"NodeAffinity\""),
+        (of_profile(with_args("NodePorts", json!({}))), "arguments for plugin \"NodePorts\""),
+        (of_profile(with_args("NodeAffinity", json!({"addedAffinity": {"required": {}}}))), "has an unknown field"),
+        (of_profile(with_args("DefaultPreemption", json!({"minCandidateNodesPercentage": 101}))), "at most 100"),
         (of_profile(with_args("NodeResourcesFit", json!({"scoringStrategy": {"type": "Random"}}))), "`Random`"),
     ] {
         let error = config(fields).unwrap_err();
@@ -152,4 +154,26 @@ fn the_shape_and_the_timeout_of_volume_binding_are_read_and_checked() {
     let too_high = with_args("VolumeBinding", json!({"shape": [{"utilization": 0, "score": 11}]}));
     let error = config(json!({"profiles": [too_high]})).unwrap_err();
     assert!(error.contains("scores from 0 to 10"), "{error}");
+}
+
+#[test]
+fn a_profiles_added_affinity_filters_and_scores_for_all_its_pods() {
+    let term = |operator: &str, name: &str| {
+        let requirement = json!({"key": "kubernetes.io/hostname", "operator": operator, "values": [name]});
+        json!({"matchExpressions": [requirement]})
+    };
+    let outcome = |affinity: Value| {
+        let config = config(json!({"profiles": [with_args("NodeAffinity", json!({"addedAffinity": affinity}))]}));
+        config.map_or_else(|error| error, |config| put_with(&config.profiles[0], &mut three(), pod("p", json!({}))))
+    };
+    let requiring =
+        |term: Value| outcome(json!({"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}}));
+
+    for name in ["n1", "n2", "n3"] {
+        assert_eq!(requiring(term("In", name)), name);
+        let preferred = json!([{"weight": 1, "preference": term("In", name)}]);
+        assert_eq!(outcome(json!({"preferredDuringSchedulingIgnoredDuringExecution": preferred})), name);
+    }
+    assert!(requiring(term("In", "n4")).contains("3 node(s) didn't match scheduler-enforced node affinity"));
+    assert!(requiring(term("Is", "n1")).contains("is unknown, or has wrong values"));
 }
