@@ -407,6 +407,9 @@ mod tests {
 
         assert!(state.end_wait(&second));
         assert!(!state.preempt_waiting("second"));
+
+        state.forget(&ObjectKey::new("n", "first"), &first, true);
+        assert!(state.preempt_waiting("first"), "it is pending again");
     }
 
     #[tokio::test(start_paused = true)]

@@ -435,7 +435,7 @@ impl Attempt {
         for victim in preemption.victims.iter().filter(|victim| !victim.terminating) {
             let key = ObjectKey::new(&victim.namespace, &victim.name);
             if term.state.preempt_waiting(&victim.uid) {
-                tracing::info!(victim = %key, node = preemption.node, "preempted pod before its binding");
+                tracing::info!(victim = %key, node = preemption.node, "preempted pod without deleting it");
                 continue;
             }
 

@@ -51,9 +51,13 @@ impl State {
         *phase == Phase::Binding
     }
 
-    /// Returns false if the victim does not wait, and has to be deleted.
+    /// Returns false if the victim has to be deleted. One that has left its node since it was chosen does not.
     pub(crate) fn preempt_waiting(&self, uid: &str) -> bool {
         let mut inner = self.inner.lock();
+        if inner.snapshot.node_of_pod(uid).is_none() {
+            return true;
+        }
+
         let Some(phase) = inner.assumed.get_mut(uid) else { return false };
         if *phase == Phase::Waiting {
             *phase = Phase::Preempted;
