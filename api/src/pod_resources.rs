@@ -40,32 +40,38 @@ pub fn of_pod(pod: &Value, list: &str) -> Amounts {
     total(pod, list, |container| amounts(meta::get(container, &["resources", list])))
 }
 
-/// Like [`of_pod`], during a resize: a container holds the larger of its old and new amounts, and only the old ones if
-/// the resize is infeasible.
+/// Like [`of_pod`], during a resize: the largest of the desired, the allocated and the actuated total. An infeasible resize
+/// leaves out the desired one. A node grants a resize as a whole, so what moves between two containers counts once.
 pub(crate) fn held_by_pod(pod: &Value, list: &str) -> Amounts {
     let statuses: BTreeMap<&str, &Value> = ["containerStatuses", "initContainerStatuses"]
         .into_iter()
         .flat_map(|field| meta::list_at(pod, &["status", field]))
-        .filter(|status| status["resources"].is_object())
         .map(|status| (meta::str_at(status, &["name"]), status))
         .collect();
     let is_infeasible = meta::list_at(pod, &["status", "conditions"]).iter().any(|condition| {
         condition["type"] == PodConditionType::PodResizePending.as_str() && condition["reason"] == "Infeasible"
     });
 
-    total(pod, list, |container| {
-        let desired = amounts(meta::get(container, &["resources", list]));
-        let Some(&status) = statuses.get(meta::str_at(container, &["name"])) else { return desired };
+    // Each container counts with the first of these lists that its status has, or else with its spec.
+    let total_of = |paths: &[&[&str]]| {
+        total(pod, list, |container| {
+            let status = statuses.get(meta::str_at(container, &["name"])).copied();
+            let reported = status.and_then(|status| paths.iter().find_map(|path| meta::get(status, path)));
+            let desired = if is_infeasible { None } else { meta::get(container, &["resources", list]) };
+            amounts(reported.or(desired))
+        })
+    };
+    let actuated: &[&str] = &["resources", list];
+    let allocated: &[&str] = &["allocatedResources"];
 
-        let mut held = amounts(meta::get(status, &["resources", list]));
-        if list == "requests" {
-            raise(&mut held, &amounts(status.get("allocatedResources")));
-        }
-        if !is_infeasible {
-            raise(&mut held, &desired);
-        }
-        held
-    })
+    let mut held = total_of(&[]);
+    if list == "requests" {
+        raise(&mut held, &total_of(&[allocated]));
+        raise(&mut held, &total_of(&[actuated, allocated]));
+    } else {
+        raise(&mut held, &total_of(&[actuated]));
+    }
+    held
 }
 
 fn total(pod: &Value, list: &str, own: impl Fn(&Value) -> Amounts) -> Amounts {
@@ -158,6 +164,21 @@ mod tests {
         pod["spec"]["resources"] = cpu("2");
         assert_eq!(sum(&pod), "2010m");
         assert!(of_pod(&pod, "limits").is_empty());
+    }
+
+    #[test]
+    fn a_resize_between_containers_counts_once() {
+        let containers = |x: &str, y: &str| {
+            let both = |cpu: &str| json!({"requests": {"cpu": cpu}, "limits": {"cpu": cpu}});
+            json!([{"name": "x", "resources": both(x)}, {"name": "y", "resources": both(y)}])
+        };
+        let status = json!({"containerStatuses": containers("900m", "100m")});
+
+        for (desired, held) in [(containers("100m", "900m"), "1"), (containers("300m", "900m"), "1200m")] {
+            let pod = json!({"spec": {"containers": desired}, "status": status});
+            assert_eq!(held_by_pod(&pod, "requests")["cpu"].to_string(), held);
+            assert_eq!(held_by_pod(&pod, "limits")["cpu"].to_string(), held);
+        }
     }
 
     #[test]

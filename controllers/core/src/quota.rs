@@ -113,8 +113,8 @@ pub fn may_use_less(old: &CachedPod, new: &CachedPod) -> bool {
         || names_claim(old) != names_claim(new)
         || old.metadata.generation != new.metadata.generation
         || containers.any(|(old, new)| {
-            old.resources.is_some()
-                && (old.resources != new.resources || old.allocated_resources != new.allocated_resources)
+            (old.resources.is_some() && old.resources != new.resources)
+                || (old.allocated_resources.is_some() && old.allocated_resources != new.allocated_resources)
         })
 }
 

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{Container, PodSpec};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use std::collections::BTreeMap;
 use xebec_api::typed::enums::{PodConditionType, is_sidecar};
-use xebec_cached_pod::{Allocation, CachedPod};
+use xebec_cached_pod::{CachedPod, ContainerAllocation};
 
 /// CPU a container without a request counts as when nodes are scored, in thousandths (upstream `DefaultMilliCPURequest`).
 const DEFAULT_MILLI_CPU: i64 = 100;
@@ -163,15 +163,13 @@ fn held(pod: &CachedPod, adjust: impl Fn(&Container, Resources) -> Resources) ->
 
     let mut total = if let (Some(actuated), Some(allocated)) = (actuated, allocated) {
         // The node reports the whole pod's amounts (KEP-5419), which include its containers'.
-        let mut total = largest(&[actuated, allocated]);
-        if !is_infeasible {
-            total.raise_to(&effective(spec, |container| adjust(container, container_requests(container))));
-        }
-        total
+        largest(&[actuated, allocated])
     } else {
-        let of_container = held_by_container(allocation, is_infeasible);
-        effective(spec, |container| adjust(container, of_container(container)))
+        held_by_containers(pod, is_infeasible, &adjust)
     };
+    if !is_infeasible {
+        total.raise_to(&effective(spec, |container| adjust(container, container_requests(container))));
+    }
 
     let pod_level = spec.resources.as_ref().and_then(|resources| resources.requests.as_ref());
     if let Some(wanted) = pod_level.filter(|wanted| !wanted.is_empty()) {
@@ -197,25 +195,44 @@ pub(crate) fn is_resize_infeasible(pod: &CachedPod) -> bool {
     conditions.any(|each| PodConditionType::PodResizePending.is(&each.type_) && &*each.reason == "Infeasible")
 }
 
-fn held_by_container(allocation: &Allocation, is_infeasible: bool) -> impl Fn(&Container) -> Resources {
-    // A container that does not run, such as an init container before its turn, has only its allocation.
-    let statuses = allocation.containers.iter().chain(&allocation.init_containers);
-    let statuses: BTreeMap<&str, _> = statuses
-        .filter(|status| status.resources.is_some() || status.allocated_resources.is_some())
-        .map(|status| {
-            let actuated = status.resources.as_ref().and_then(|resources| resources.requests.as_ref());
-            (status.name.as_str(), [actuated, status.allocated_resources.as_ref()])
-        })
-        .collect();
-
-    move |container: &Container| {
-        let Some(held) = statuses.get(container.name.as_str()) else { return container_requests(container) };
-        let mut requests = if is_infeasible { Resources::default() } else { container_requests(container) };
-        for list in held.iter().copied().flatten() {
-            requests.raise_to(&Resources::from_list(list));
-        }
-        requests
+/// The larger of the allocated and the actuated total. A node grants a resize as a whole, so what moves between two
+/// containers counts once.
+fn held_by_containers(
+    pod: &CachedPod,
+    is_infeasible: bool,
+    adjust: &impl Fn(&Container, Resources) -> Resources,
+) -> Resources {
+    let statuses = pod.allocation.containers.iter().chain(&pod.allocation.init_containers);
+    let statuses: BTreeMap<&str, &ContainerAllocation> =
+        statuses.map(|status| (status.name.as_str(), status)).collect();
+    if statuses.is_empty() {
+        return Resources::default();
     }
+
+    let total_of = |reported: fn(&ContainerAllocation) -> Option<&ResourceList>| {
+        effective(&pod.spec, |container| {
+            let requests = match statuses.get(container.name.as_str()).copied().and_then(reported) {
+                Some(list) => Resources::from_list(list),
+                None if is_infeasible => Resources::default(),
+                None => container_requests(container),
+            };
+            adjust(container, requests)
+        })
+    };
+
+    let mut total = total_of(allocated_requests);
+    total.raise_to(&total_of(actuated_requests));
+    total
+}
+
+fn allocated_requests(status: &ContainerAllocation) -> Option<&ResourceList> {
+    status.allocated_resources.as_ref()
+}
+
+/// A container that does not run, such as an init container before its turn, has only its allocation.
+fn actuated_requests(status: &ContainerAllocation) -> Option<&ResourceList> {
+    let actuated = status.resources.as_ref().and_then(|resources| resources.requests.as_ref());
+    actuated.or(allocated_requests(status))
 }
 
 fn largest(lists: &[&ResourceList]) -> Resources {

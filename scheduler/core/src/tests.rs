@@ -478,6 +478,16 @@ fn a_resizing_pod_occupies_what_it_holds_or_can_get() {
 }
 
 #[test]
+fn a_resize_between_containers_occupies_no_more() {
+    let containers = |x: &str, y: &str| json!([{"name": "x", "resources": {"requests": {"cpu": x}}}, {"name": "y", "resources": {"requests": {"cpu": y}}}]);
+    let status = json!({"containerStatuses": containers("900m", "100m")});
+
+    let pod = pod("p", json!({"spec": {"containers": containers("100m", "900m")}, "status": status}));
+
+    assert_eq!(crate::resources::held_requests(&pod).milli_cpu, 1000);
+}
+
+#[test]
 fn a_resized_init_container_occupies_its_allocation_before_it_runs() {
     let init = json!([{"name": "i", "resources": {"requests": {"cpu": "100"}}}]);
     let status = json!({"conditions": [{"type": "PodResizePending", "reason": "Infeasible"}],
