@@ -1,7 +1,7 @@
 //! Privilege escalation prevention: a user can grant only permissions that they hold (kubernetes `pkg/registry/rbac/validation`).
 
 use serde_json::Value;
-use xebec_api::meta;
+use xebec_api::{GroupResource, Status, meta};
 
 use super::attributes::Attributes;
 use super::index::RbacIndex;
@@ -73,12 +73,21 @@ pub struct Escalation {
     resource: &'static str,
     namespace: String,
     name: String,
+    is_role_absent: bool,
 }
 
 impl Escalation {
     /// The permission that allows the write nevertheless: `escalate` or `bind` on the role.
     pub fn overriding_permission<'a>(&'a self, user: &'a User) -> Attributes<'a> {
         Attributes::of_resource(user, self.verb, GROUP, self.resource, &self.namespace, &self.name)
+    }
+
+    /// The rejection of the write of the object `name`. As upstream, a binding to a role that does not exist gets 404.
+    pub fn into_status(self, resource: &GroupResource, name: &str) -> Status {
+        if self.is_role_absent {
+            return Status::not_found(&GroupResource::new(GROUP, self.resource), &self.name);
+        }
+        Status::forbidden(resource, name, &self.message)
     }
 }
 
@@ -118,9 +127,11 @@ pub fn find_escalation(index: &RbacIndex, user: &User, new: &Value, old: Option<
         _ => return None,
     };
 
+    let message = result.err()?;
+    let is_role_absent = verb == "bind" && index.role_rules(kind, namespace, name).is_none();
     let namespace = namespace.to_owned();
     let name = name.to_owned();
-    result.err().map(|message| Escalation { message, verb, resource: resource_of(kind), namespace, name })
+    Some(Escalation { message, verb, resource: resource_of(kind), namespace, name, is_role_absent })
 }
 
 fn without_gc_fields(object: &Value) -> Value {
@@ -221,6 +232,19 @@ mod tests {
             assert!(passes(on_roles(needed)), "{patch}");
             assert_eq!(passes(on_roles("update")), needed == "update", "{patch}");
         }
+    }
+
+    #[test]
+    fn a_binding_to_an_absent_role_is_not_found() {
+        let (index, _) = holding(json!({"apiGroups": [""], "resources": ["pods"], "verbs": ["get"]}));
+        let code = |role: &str| {
+            let binding = json!({"kind": "RoleBinding", "metadata": {"name": "x", "namespace": "n"},
+                "roleRef": {"kind": "ClusterRole", "name": role}});
+            let found = find_escalation(&index, &User::new("v", &[]), &binding, None).unwrap();
+            found.into_status(&GroupResource::new(GROUP, "rolebindings"), "x").code
+        };
+
+        assert_eq!([code("absent"), code("r")], [404, 403]);
     }
 
     #[test]

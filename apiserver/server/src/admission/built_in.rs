@@ -85,7 +85,8 @@ pub async fn validate(
     }
 
     if admitted.resource.group == "rbac.authorization.k8s.io" {
-        authorizer.escalation(user, object, admitted.old).await.map_err(|why| forbidden(&why))?;
+        let checked = authorizer.escalation(user, object, admitted.old).await;
+        checked.map_err(|found| found.into_status(admitted.resource, admitted.name))?;
     }
     Ok(())
 }

@@ -19,8 +19,8 @@ use xebec_api::Status;
 use xebec_apiserver_core::authz::access::forbidden;
 use xebec_apiserver_core::authz::{AccessRequest, Effect, Verdict};
 use xebec_apiserver_core::rbac::{
-    Attributes, NodeGraph, RbacIndex, Rule, authorize, authorize_node_selecting, bootstrap, find_escalation,
-    holds_only_foreign_lock,
+    Attributes, Escalation, NodeGraph, RbacIndex, Rule, authorize, authorize_node_selecting, bootstrap,
+    find_escalation, holds_only_foreign_lock,
 };
 use xebec_apiserver_core::request::{Query, RequestInfo};
 use xebec_apiserver_core::{Recorder, SYSTEM_MASTERS, User};
@@ -164,10 +164,10 @@ impl Authorizer {
         (rules, chain.iter().any(|link| matches!(link, Link::Webhook(_))))
     }
 
-    /// Rejects a role or binding that grants permissions which the user does not hold. The error is the reason.
-    pub async fn escalation(&self, user: &User, new: &Value, old: Option<&Value>) -> Result<(), String> {
+    /// Rejects a role or binding that grants permissions which the user does not hold.
+    pub async fn escalation(&self, user: &User, new: &Value, old: Option<&Value>) -> Result<(), Escalation> {
         let Some(found) = find_escalation(&self.rbac.read(), user, new, old) else { return Ok(()) };
-        if self.decide(&found.overriding_permission(user)).await.is_allowed() { Ok(()) } else { Err(found.message) }
+        if self.decide(&found.overriding_permission(user)).await.is_allowed() { Ok(()) } else { Err(found) }
     }
 
     fn apply(&self, resource: &str, object: &Value) {
