@@ -1,25 +1,43 @@
-//! The JSONPath of printer columns: fields, indexes, wildcards and filters (client-go `util/jsonpath`).
+//! The JSONPath of printer columns (client-go `util/jsonpath`): fields, indexes, slices, wildcards, recursive descent,
+//! unions and filters.
+//!
+//! Where upstream's evaluation fails and leaves the cell empty, as for an index beyond a list's end, only that value is skipped.
+
+use std::cmp::Ordering;
 
 use serde_json::Value;
 
 use super::limits::JSON_PATH_BYTES_MAX;
+
+/// Values that the evaluation of one path may visit. Unions and recursive descents multiply them with each step.
+const VISITS_MAX: usize = 100_000;
 
 /// One step from a value to those below it.
 #[derive(Clone, Debug, PartialEq)]
 enum Step {
     Field(String),
     Index(i64),
-    /// From, to (exclusive), as Python counts.
-    Slice(Option<i64>, Option<i64>),
+    /// As Python counts; `to` is exclusive, and `stride` positive.
+    Slice {
+        from: Option<i64>,
+        to: Option<i64>,
+        stride: usize,
+    },
     All,
+    /// `..`: the value, and all objects and lists below it.
+    Descendants,
+    /// What each alternative finds, one after the other.
+    Union(Vec<JsonPath>),
     Filter(Box<Filter>),
+    /// A constant, as on one side of a comparison.
+    Literal(Value),
 }
 
 #[derive(Clone, Debug, PartialEq)]
 struct Filter {
     left: JsonPath,
-    /// An operator and what is compared with; `None`: the left side exists.
-    test: Option<(Operator, Value)>,
+    /// An operator and its right side; `None`: the left side exists.
+    test: Option<(Operator, JsonPath)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,62 +63,89 @@ impl JsonPath {
 
         let mut steps = Vec::new();
         let mut rest = text;
-        while !rest.is_empty() {
-            if let Some(after) = rest.strip_prefix('.') {
-                let (name, after) = field(after);
-                match name.as_str() {
-                    // `.` alone is the object itself, and `.[0]` an item of it.
-                    "" if after.is_empty() || after.starts_with('[') => {}
-                    "" => return None,
-                    "*" => steps.push(Step::All),
-                    _ => steps.push(Step::Field(name)),
-                }
-                rest = after;
-            } else {
-                let inside = rest.strip_prefix('[')?;
-                let end = closing(inside)?;
-                steps.push(bracket(inside[..end].trim())?);
-                rest = &inside[end + 1..];
+        loop {
+            // `@` and `$` both stand for the current value. Upstream puts the path in braces, so `}` ends it.
+            rest = rest.trim_start_matches([' ', '@', '$']);
+            if rest.is_empty() || rest.starts_with('}') {
+                return Some(Self(steps));
             }
+
+            let (step, after) = next_step(rest)?;
+            steps.extend(step);
+            rest = after;
         }
-        Some(Self(steps))
     }
 
-    /// The matching values, in order.
-    pub(super) fn find<'a>(&self, value: &'a Value) -> Vec<&'a Value> {
-        let mut found = vec![value];
+    /// The matching values, in order; none if they take more than [`VISITS_MAX`] visits to find.
+    pub(super) fn find<'a>(&'a self, value: &'a Value) -> Vec<&'a Value> {
+        self.follow(vec![value], &mut Visits(VISITS_MAX)).unwrap_or_default()
+    }
+
+    fn follow<'a>(&'a self, mut found: Vec<&'a Value>, visits: &mut Visits) -> Option<Vec<&'a Value>> {
         for step in &self.0 {
-            found = found.into_iter().flat_map(|value| step.below(value)).collect();
+            visits.spend(found.len())?;
+            found = step.follow(&found, visits)?;
         }
-        found
+        Some(found)
     }
 }
 
-/// A name up to the next step; a backslash takes the next character as it is.
-fn field(text: &str) -> (String, &str) {
+/// The step at the start of `text`, if that changes the current value, and the text behind it.
+fn next_step(text: &str) -> Option<(Option<Step>, &str)> {
+    if let Some(after) = text.strip_prefix("..") {
+        // The second dot also begins the name that follows.
+        let rest = if after.starts_with('.') { after } else { &text[1..] };
+        return Some((Some(Step::Descendants), rest));
+    }
+
+    if let Some(after) = text.strip_prefix('.') {
+        let (name, rest) = unescaped_until(after, &['.', '[', ' ', '}']);
+        let step = match name.as_str() {
+            // `.` alone is the object itself, and `.[0]` an item of it.
+            "" => None,
+            "*" => Some(Step::All),
+            _ => Some(Step::Field(name)),
+        };
+        return Some((step, rest));
+    }
+
+    if let Some(inside) = text.strip_prefix('[') {
+        let end = find_unnested(inside, &[']'])?;
+        return Some((Some(bracket(inside[..end].trim())?), &inside[end + 1..]));
+    }
+
+    let (value, rest) = literal(text)?;
+    Some((Some(Step::Literal(value)), rest))
+}
+
+/// The text up to one of `ends`, and the rest. A backslash takes the next character as it is.
+fn unescaped_until<'a>(text: &'a str, ends: &[char]) -> (String, &'a str) {
     let mut name = String::new();
     let mut chars = text.char_indices();
     while let Some((at, c)) = chars.next() {
         match c {
             '\\' => name.extend(chars.next().map(|(_, escaped)| escaped)),
-            '.' | '[' => return (name, &text[at..]),
+            c if ends.contains(&c) => return (name, &text[at..]),
             c => name.push(c),
         }
     }
     (name, "")
 }
 
-/// The offset of the matching `]`; brackets within quotes are skipped.
-fn closing(text: &str) -> Option<usize> {
+/// The offset of the first of `wanted` that is neither escaped, nor within quotes or brackets.
+fn find_unnested(text: &str, wanted: &[char]) -> Option<usize> {
     let mut depth = 0;
     let mut quote = None;
+    let mut is_escaped = false;
     for (at, c) in text.char_indices() {
         match (c, quote) {
+            _ if is_escaped => is_escaped = false,
+            ('\\', _) => is_escaped = true,
             (c, Some(open)) if c == open => quote = None,
             (_, Some(_)) => {}
+            (c, None) if depth == 0 && wanted.contains(&c) => return Some(at),
             ('\'' | '"', None) => quote = Some(c),
             ('[', None) => depth += 1,
-            (']', None) if depth == 0 => return Some(at),
             (']', None) => depth -= 1,
             _ => {}
         }
@@ -108,29 +153,74 @@ fn closing(text: &str) -> Option<usize> {
     None
 }
 
+/// The quoted string, number or boolean at the start of `text`, and the rest.
+fn literal(text: &str) -> Option<(Value, &str)> {
+    if let Some(quote) = text.chars().next().filter(|first| matches!(first, '\'' | '"')) {
+        let (string, rest) = unescaped_until(&text[1..], &[quote]);
+        return Some((Value::from(string), rest.strip_prefix(quote)?));
+    }
+
+    let (word, rest) = unescaped_until(text, &[' ', '}']);
+    Some((serde_json::from_str(word.trim_start_matches('+')).ok()?, rest))
+}
+
+/// What stands between `[` and `]`.
 fn bracket(text: &str) -> Option<Step> {
+    if let Some(condition) = text.strip_prefix("?(").and_then(|text| text.strip_suffix(')')) {
+        return filter(condition).map(|filter| Step::Filter(Box::new(filter)));
+    }
+
+    let mut alternatives = Vec::new();
+    let mut rest = text;
+    while let Some(comma) = find_unnested(rest, &[',']) {
+        alternatives.push(JsonPath(vec![selector(rest[..comma].trim())?]));
+        rest = &rest[comma + 1..];
+    }
+
+    let last = selector(rest.trim())?;
+    if alternatives.is_empty() {
+        return Some(last);
+    }
+    alternatives.push(JsonPath(vec![last]));
+    Some(Step::Union(alternatives))
+}
+
+/// A wildcard, a quoted key, a slice or an index.
+fn selector(text: &str) -> Option<Step> {
     if text == "*" {
         return Some(Step::All);
     }
-    if let Some(condition) = text.strip_prefix("?(").and_then(|text| text.strip_suffix(')')) {
-        return filter(condition.trim()).map(|filter| Step::Filter(Box::new(filter)));
+    if let Some(quoted) = ['\'', '"'].iter().find_map(|quote| text.strip_prefix(*quote)?.strip_suffix(*quote)) {
+        return Some(key(quoted));
     }
-    if let Some(name) = unquoted(text) {
-        return Some(Step::Field(name.to_owned()));
+
+    let bound = |text: &str| if text.is_empty() { Some(None) } else { text.parse::<i64>().ok().map(Some) };
+    let parts: Vec<&str> = text.split(':').collect();
+    match parts[..] {
+        [index] => Some(Step::Index(bound(index)?.unwrap_or(0))),
+        [from, to] | [from, to, ""] => Some(Step::Slice { from: bound(from)?, to: bound(to)?, stride: 1 }),
+        [from, to, stride] => {
+            let stride = stride.parse::<usize>().ok().filter(|stride| *stride > 0)?;
+            Some(Step::Slice { from: bound(from)?, to: bound(to)?, stride })
+        }
+        _ => None,
     }
-    if let Some((from, to)) = text.split_once(':') {
-        let bound = |text: &str| if text.is_empty() { Some(None) } else { text.parse().ok().map(Some) };
-        return Some(Step::Slice(bound(from)?, bound(to)?));
-    }
-    text.parse().ok().map(Step::Index)
 }
 
-fn unquoted(text: &str) -> Option<&str> {
-    ['\'', '"'].iter().find_map(|quote| text.strip_prefix(*quote)?.strip_suffix(*quote))
+/// Upstream reads `['a.b']` as `.a.b`, and `['a\.b']` as one key. Here the first also finds the key that its author meant.
+fn key(quoted: &str) -> Step {
+    let whole = Step::Field(unescaped_until(quoted, &[]).0);
+    match JsonPath::parse(&format!(".{quoted}")) {
+        Some(path) if path.0.len() > 1 || path.0 == [Step::All] => Step::Union(vec![path, JsonPath(vec![whole])]),
+        _ => whole,
+    }
 }
 
 fn filter(text: &str) -> Option<Filter> {
-    let path = |text: &str| JsonPath::parse(text.trim().strip_prefix('@')?);
+    let Some(at) = find_unnested(text, &['=', '!', '<', '>']) else {
+        return Some(Filter { left: JsonPath::parse(text)?, test: None });
+    };
+
     let operators = [
         ("==", Operator::Equal),
         ("!=", Operator::NotEqual),
@@ -139,60 +229,109 @@ fn filter(text: &str) -> Option<Filter> {
         ("<", Operator::Less),
         (">", Operator::Greater),
     ];
+    let (left, rest) = text.split_at(at);
+    let (operator, right) =
+        operators.iter().find_map(|(symbol, operator)| Some((*operator, rest.strip_prefix(*symbol)?)))?;
+    Some(Filter { left: JsonPath::parse(left)?, test: Some((operator, JsonPath::parse(right)?)) })
+}
 
-    let Some((left, operator, right)) = operators
-        .iter()
-        .find_map(|(symbol, operator)| text.split_once(symbol).map(|(left, right)| (left, *operator, right.trim())))
-    else {
-        return Some(Filter { left: path(text)?, test: None });
-    };
+/// What is left of [`VISITS_MAX`].
+struct Visits(usize);
 
-    let value = match unquoted(right) {
-        Some(text) => Value::from(text),
-        None => serde_json::from_str(right).ok()?,
-    };
-    Some(Filter { left: path(left)?, test: Some((operator, value)) })
+impl Visits {
+    fn spend(&mut self, count: usize) -> Option<()> {
+        self.0 = self.0.checked_sub(count)?;
+        Some(())
+    }
 }
 
 impl Filter {
-    fn passes(&self, value: &Value) -> bool {
-        let found = self.left.find(value);
-        let Some((operator, wanted)) = &self.test else { return !found.is_empty() };
-        let Some(found) = found.first() else { return false };
+    fn passes(&self, item: &Value, visits: &mut Visits) -> Option<bool> {
+        let left = self.left.follow(vec![item], visits)?;
+        let Some((operator, right)) = &self.test else { return Some(!left.is_empty()) };
+        let right = right.follow(vec![item], visits)?;
+        let (Some(&left), Some(&right)) = (left.first(), right.first()) else { return Some(false) };
 
-        let order = match (found, wanted) {
+        let order = match (left, right) {
             (Value::Number(a), Value::Number(b)) => a.as_f64().partial_cmp(&b.as_f64()),
             (Value::String(a), Value::String(b)) => Some(a.cmp(b)),
-            (a, b) => (**a == *b).then_some(std::cmp::Ordering::Equal),
+            (Value::Bool(a), Value::Bool(b)) => Some(a.cmp(b)),
+            (Value::Null, Value::Null) => Some(Ordering::Equal),
+            _ => None,
         };
 
-        match operator {
-            Operator::Equal => order.is_some_and(|order| order.is_eq()),
-            Operator::NotEqual => order.is_none_or(|order| order.is_ne()),
-            Operator::Less => order.is_some_and(|order| order.is_lt()),
-            Operator::LessOrEqual => order.is_some_and(|order| order.is_le()),
-            Operator::Greater => order.is_some_and(|order| order.is_gt()),
-            Operator::GreaterOrEqual => order.is_some_and(|order| order.is_ge()),
-        }
+        Some(match operator {
+            Operator::Equal => order.is_some_and(Ordering::is_eq),
+            Operator::NotEqual => order.is_none_or(Ordering::is_ne),
+            Operator::Less => order.is_some_and(Ordering::is_lt),
+            Operator::LessOrEqual => order.is_some_and(Ordering::is_le),
+            Operator::Greater => order.is_some_and(Ordering::is_gt),
+            Operator::GreaterOrEqual => order.is_some_and(Ordering::is_ge),
+        })
     }
 }
 
 impl Step {
-    fn below<'a>(&self, value: &'a Value) -> Vec<&'a Value> {
+    /// What the step finds from each of `values`; `None` if the visits run out.
+    fn follow<'a>(&'a self, values: &[&'a Value], visits: &mut Visits) -> Option<Vec<&'a Value>> {
+        let mut found = Vec::new();
+        match self {
+            Self::Union(alternatives) => {
+                for alternative in alternatives {
+                    found.extend(alternative.follow(values.to_vec(), visits)?);
+                }
+            }
+            Self::Filter(filter) => {
+                for item in values.iter().copied().filter_map(Value::as_array).flatten() {
+                    visits.spend(1)?;
+                    if filter.passes(item, visits)? {
+                        found.push(item);
+                    }
+                }
+            }
+            Self::Descendants => {
+                let mut pending: Vec<&Value> = values.iter().rev().copied().collect();
+                while let Some(value) = pending.pop() {
+                    let below = children(value);
+                    visits.spend(below.len())?;
+                    if !below.is_empty() {
+                        found.push(value);
+                    }
+                    pending.extend(below.into_iter().rev());
+                }
+            }
+            _ => {
+                for &value in values {
+                    let below = self.below(value);
+                    visits.spend(below.len())?;
+                    found.extend(below);
+                }
+            }
+        }
+        Some(found)
+    }
+
+    fn below<'a>(&'a self, value: &'a Value) -> Vec<&'a Value> {
         match (self, value) {
             (Self::Field(name), Value::Object(map)) => map.get(name).into_iter().collect(),
             (Self::Index(index), Value::Array(items)) => items.get(place(*index, items.len())).into_iter().collect(),
-            (Self::Slice(from, to), Value::Array(items)) => {
-                let bound = |bound: &Option<i64>, otherwise| bound.map_or(otherwise, |at| place(at, items.len()));
-                let from = bound(from, 0);
-                let to = bound(to, items.len()).min(items.len());
-                items.get(from..to).unwrap_or_default().iter().collect()
+            (Self::Slice { from, to, stride }, Value::Array(items)) => {
+                let from = from.map_or(0, |at| place(at, items.len()));
+                let to = to.map_or(items.len(), |at| place(at, items.len())).min(items.len());
+                items.get(from..to).unwrap_or_default().iter().step_by(*stride).collect()
             }
-            (Self::All, Value::Array(items)) => items.iter().collect(),
-            (Self::All, Value::Object(map)) => map.values().collect(),
-            (Self::Filter(filter), Value::Array(items)) => items.iter().filter(|item| filter.passes(item)).collect(),
+            (Self::All, _) => children(value),
+            (Self::Literal(literal), _) => vec![literal],
             _ => Vec::new(),
         }
+    }
+}
+
+fn children(value: &Value) -> Vec<&Value> {
+    match value {
+        Value::Array(items) => items.iter().collect(),
+        Value::Object(map) => map.values().collect(),
+        _ => Vec::new(),
     }
 }
 
@@ -228,8 +367,42 @@ mod tests {
             let parsed = JsonPath::parse(path).unwrap_or_else(|| panic!("{path}"));
             assert_eq!(json!(parsed.find(&object)), expected, "{path}");
         }
-        for nonsense in ["spec", ".a..b", ".a[", ".a[x]", ".a[?(b)]"] {
+        for nonsense in ["spec", ".a[", ".a[x]", ".a[?(b)]", ".a[::0]", ".a[?(@.b=1)]", ".a 'b"] {
             assert_eq!(JsonPath::parse(nonsense), None, "{nonsense}");
         }
+    }
+
+    #[test]
+    fn escaped_keys_descents_unions_and_strides_are_understood() {
+        let object = json!({"metadata": {"labels": {"app.kubernetes.io/name": "shop"}},
+            "status": {"conditions": [{"reason": "a==b", "has": 1, "wants": 2}, {"reason": "Fine", "has": 2, "wants": 2, "on": true},
+                {"reason": "it's"}]}});
+        for (path, expected) in [
+            (r".metadata.labels['app\.kubernetes\.io/name']", json!(["shop"])),
+            (".status['conditions[1].reason']", json!(["Fine"])),
+            ("..reason", json!(["a==b", "Fine", "it's"])),
+            (".status..[1].reason", json!(["Fine"])),
+            (".status.conditions[2, 0].reason", json!(["it's", "a==b"])),
+            (".status.conditions[0]['absent','wants','has']", json!([2, 1])),
+            (".status.conditions[::2].reason", json!(["a==b", "it's"])),
+            (".status.conditions[-1:].reason", json!(["it's"])),
+            (".status.conditions[?(@.has == @.wants)].reason", json!(["Fine"])),
+            (".status.conditions[?(@.on==true)].reason", json!(["Fine"])),
+            (".status.conditions[?(@.reason != 'a==b')].has", json!([2])),
+            (r".status.conditions[?(@.reason=='it\'s')].reason", json!(["it's"])),
+            (".status.conditions[0].has}/{.status.conditions[0].wants", json!([1])),
+            (".status.conditions[0].has ", json!([1])),
+        ] {
+            let parsed = JsonPath::parse(path).unwrap_or_else(|| panic!("{path}"));
+            assert_eq!(json!(parsed.find(&object)), expected, "{path}");
+        }
+    }
+
+    #[test]
+    fn a_path_that_multiplies_its_values_finds_nothing() {
+        let nested = (0..40).fold(json!(1), |inner, _| json!([inner]));
+        let count = |steps: usize| JsonPath::parse(&"[0,0]".repeat(steps)).unwrap().find(&nested).len();
+
+        assert_eq!([count(3), count(40)], [8, 0]);
     }
 }
