@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use super::budget::MINOR_STEP;
 use super::value::{List, Map};
-use super::{Budget, Error, Value};
+use super::{Budget, Error, Value, unordered};
 
 /// CEL's `==`: values of different types are unequal, except for numbers.
 pub(super) fn equal<'a>(left: &Value<'a>, right: &Value<'a>, budget: &Budget) -> Result<bool, Error> {
@@ -36,12 +36,12 @@ fn lists_equal<'a>(left: &List<'a>, right: &List<'a>, budget: &Budget) -> Result
         return Ok(false);
     }
 
-    // The order of a list with `x-kubernetes-list-type` set or map has no meaning, and its items are distinct.
-    let is_unordered = matches!(left, List::Json(_, Some(schema)) if schema.is_unordered());
     for index in 0..left.len() {
-        let item = left.get(index, budget)?;
-        if !(equal(&item, &right.get(index, budget)?, budget)? || is_unordered && contains(right, &item, budget)?) {
-            return Ok(false);
+        if !equal(&left.get(index, budget)?, &right.get(index, budget)?, budget)? {
+            return match left.unordered_schema() {
+                Some(schema) => unordered::have_same_items(left, right, index, schema, budget),
+                None => Ok(false),
+            };
         }
     }
     Ok(true)

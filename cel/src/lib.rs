@@ -37,6 +37,7 @@ mod schema;
 #[cfg(test)]
 mod tests;
 mod types;
+mod unordered;
 mod value;
 
 pub use budget::Budget;

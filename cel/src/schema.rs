@@ -22,6 +22,11 @@ pub trait Schema: std::fmt::Debug {
         false
     }
 
+    /// The fields that identify an item of an [unordered](Self::is_unordered) list; none if the list is a set.
+    fn list_map_keys(&self) -> &[String] {
+        &[]
+    }
+
     /// The schema of a property, or else that of a map's values.
     fn field(&self, name: &str) -> Option<&dyn Schema>;
 

@@ -90,7 +90,14 @@ pub struct Nested<T> {
 pub enum List<'a> {
     /// With the schema of the list itself. Not a slice, which would make every value larger, and so dearer.
     Json(&'a Vec<Json>, Option<&'a dyn Schema>),
-    Built(Rc<Nested<Vec<Value<'a>>>>),
+    Built(Rc<Nested<BuiltList<'a>>>),
+}
+
+#[derive(Debug)]
+pub struct BuiltList<'a> {
+    items: Vec<Value<'a>>,
+    /// That of the set or map list to which items were added.
+    schema: Option<&'a dyn Schema>,
 }
 
 #[derive(Clone, Debug)]
@@ -197,11 +204,20 @@ impl<'a> Value<'a> {
     }
 
     /// A list whose items were charged [`ITEM_TICKS`] each.
-    pub(super) fn prepaid_list(mut items: Vec<Self>, budget: &Budget) -> Outcome<'a> {
+    pub(super) fn prepaid_list(items: Vec<Self>, budget: &Budget) -> Outcome<'a> {
+        Self::prepaid_list_of(items, None, budget)
+    }
+
+    /// The same, with the list type of `schema`.
+    pub(super) fn prepaid_list_of(
+        mut items: Vec<Self>,
+        schema: Option<&'a dyn Schema>,
+        budget: &Budget,
+    ) -> Outcome<'a> {
         budget.charge(ALLOCATION_TICKS)?;
         items.shrink_to_fit();
         let depth = items.iter().map(Self::depth).max();
-        Ok(Self::List(List::Built(nested(items, depth)?)))
+        Ok(Self::List(List::Built(nested(BuiltList { items, schema }, depth)?)))
     }
 
     /// A map whose entries were added with [`Key::insert`].
@@ -335,15 +351,24 @@ impl<'a> List<'a> {
     pub(super) fn len(&self) -> usize {
         match self {
             Self::Json(items, _) => items.len(),
-            Self::Built(list) => list.content.len(),
+            Self::Built(list) => list.content.items.len(),
         }
+    }
+
+    /// The list's schema, if that makes it a set or a map list.
+    pub(super) fn unordered_schema(&self) -> Option<&'a dyn Schema> {
+        let schema = match self {
+            Self::Json(_, schema) => *schema,
+            Self::Built(list) => list.content.schema,
+        };
+        schema.filter(|schema| schema.is_unordered())
     }
 
     /// The item at an index below [`List::len`].
     pub(super) fn get(&self, index: usize, budget: &Budget) -> Outcome<'a> {
         match self {
             Self::Json(items, schema) => Value::typed(&items[index], schema.and_then(Schema::items), budget),
-            Self::Built(list) => Ok(list.content[index].clone()),
+            Self::Built(list) => Ok(list.content.items[index].clone()),
         }
     }
 
@@ -399,7 +424,7 @@ impl<'a> Map<'a> {
 }
 
 impl<'a> Key<'a> {
-    fn new(value: &Value<'a>) -> Option<Self> {
+    pub(super) fn new(value: &Value<'a>) -> Option<Self> {
         Some(match value {
             Value::Bool(flag) => Self::Bool(*flag),
             Value::Int(number) => Self::Int(*number),

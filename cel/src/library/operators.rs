@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use super::time;
 use crate::compare::{compare, contains, equal};
 use crate::value::Outcome;
-use crate::{Budget, Error, Value};
+use crate::{Budget, Error, Value, unordered};
 
 pub(super) const DECLARATIONS: &str = "
     _==_ _!=_(A, A) bool
@@ -104,7 +104,10 @@ pub(super) fn arithmetic<'a>(name: &str, left: &Value<'a>, right: &Value<'a>, bu
             budget.charge(left.len() + right.len())?;
             Ok(Bytes([&**left, &**right].concat().into()))
         }
-        ("_+_", List(left), List(right)) => Value::list(left.iter(budget).chain(right.iter(budget)), budget),
+        ("_+_", List(left), List(right)) => match left.unordered_schema() {
+            Some(schema) => unordered::merge(left, right, schema, budget),
+            None => Value::list(left.iter(budget).chain(right.iter(budget)), budget),
+        },
         ("_+_", Duration(left), Duration(right)) => time::duration(*left + *right),
         ("_-_", Duration(left), Duration(right)) | ("_-_", Timestamp(left), Timestamp(right)) => {
             time::duration(*left - *right)

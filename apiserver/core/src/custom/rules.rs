@@ -277,6 +277,33 @@ mod tests {
     }
 
     #[test]
+    fn sets_and_map_lists_are_merged_and_compared_without_order() {
+        let set = json!({"type": "array", "x-kubernetes-list-type": "set", "items": {"type": "string"}});
+        let fields = json!({"a": {"type": "string"}, "b": {"type": "integer"}, "c-d": {"type": "boolean"}, "v": {"type": "integer"}});
+        let map = json!({"type": "array", "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["a", "b", "c-d"],
+            "items": {"type": "object", "properties": fields}});
+        let item = |b: i64, v: i64| json!({"a": "x", "b": b, "c-d": true, "v": v});
+        let old = json!({"spec": {"set": ["a"], "map": [item(1, 10), item(2, 20)]}});
+        let new = json!({"spec": {"set": ["b", "a"], "map": [item(3, 30), item(1, 11)]}});
+
+        for rule in [
+            "self.set + oldSelf.set == self.set && oldSelf.set + self.set == self.set",
+            "oldSelf.set + self.set != oldSelf.set",
+            "['b', 'a', 'c', 'd'] == self.set + ['c', 'a', 'c'] + ['d', 'c']",
+            "self.set == ['a', 'b'] && self.set != ['a', 'a'] && ['a', 'b'] != self.set",
+            "size(['a'] + self.set) == 3",
+            "(oldSelf.map + self.map).map(item, item.v) == [11, 20, 30]",
+            "self.map == [self.map[1], self.map[0]] && self.map != [self.map[1], self.map[1]]",
+            "self.map != [oldSelf.map[0], self.map[0]]",
+        ] {
+            let spec = json!({"type": "object", "properties": {"set": set, "map": map}, "x-kubernetes-validations": [{"rule": rule}]});
+            let schema = Schema::parse(&json!({"type": "object", "properties": {"spec": spec}}));
+            let errors = check(&schema, &new, Some(&old));
+            assert!(errors.is_empty(), "{rule}: {errors:?}");
+        }
+    }
+
+    #[test]
     fn transition_rules_need_an_old_value() {
         let rule = json!({"rule": "self.n >= oldSelf.n", "message": "may only grow"});
         assert!(errors(rule.clone(), json!({"n": 3}), None).is_empty());

@@ -224,6 +224,13 @@ impl xebec_cel::Schema for Schema {
         self.list_type != ListType::Atomic
     }
 
+    fn list_map_keys(&self) -> &[String] {
+        match &self.list_type {
+            ListType::Map(keys) => keys.as_slice(),
+            ListType::Atomic | ListType::Set => &[],
+        }
+    }
+
     fn field(&self, name: &str) -> Option<&dyn xebec_cel::Schema> {
         Some(Self::field(self, name)?)
     }
