@@ -18,6 +18,7 @@ mod certificates;
 mod cluster;
 mod config;
 mod container;
+mod container_restart;
 mod crd_conversion;
 mod cursor;
 mod definition;
@@ -82,6 +83,7 @@ fn named_check(name: &'static str) -> Result<Check, RuleError> {
         cluster::CHECKS,
         config::CHECKS,
         container::CHECKS,
+        container_restart::CHECKS,
         definition::CHECKS,
         devices::CHECKS,
         downward_api::CHECKS,

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use std::sync::LazyLock;
 use xebec_api::codec::{self, FieldMask};
 
-/// What these updates cannot change, and what neither their validation nor a built-in admission plugin reads.
+/// What these updates cannot change, and what neither their validation nor a built-in admission plugin reads. The check
+/// of a container's restart needs the containers: it rejects the part, and the update is tried again on the whole pod.
 static UNREAD: LazyLock<FieldMask> = LazyLock::new(|| {
     let of_pods = [
         "affinity",

@@ -48,6 +48,29 @@ async fn a_status_update_stores_what_its_dry_run_shows() {
 }
 
 #[tokio::test]
+async fn a_restart_is_judged_by_the_containers_own_policy() {
+    let (_world, api, _) = setup().await;
+    let pods = format!("{HERE}/pods");
+
+    for (name, of_pod, of_container, expected) in
+        [("a", "Never", "Always", StatusCode::OK), ("b", "Always", "Never", StatusCode::UNPROCESSABLE_ENTITY)]
+    {
+        let mut sent = pod(name, "n1");
+        sent["spec"]["restartPolicy"] = of_pod.into();
+        sent["spec"]["containers"] = json!([{"name": "c", "image": "i", "restartPolicy": of_container}]);
+        api.create(&pods, &sent).await;
+
+        let mut codes = Vec::new();
+        for state in [json!({"terminated": {"exitCode": 0}}), json!({"running": {}})] {
+            sync_cache(&api, &pods).await;
+            let report = json!({"status": {"containerStatuses": [{"name": "c", "state": state}]}});
+            codes.push(api.merge(&format!("{pods}/{name}/status"), &report).await.0);
+        }
+        assert_eq!(codes, [StatusCode::OK, expected], "{name}");
+    }
+}
+
+#[tokio::test]
 async fn a_webhook_sees_a_status_update_whole_and_once() {
     let (_world, api, mock) = setup().await;
     let pods = format!("{HERE}/pods");

@@ -145,3 +145,54 @@ fn a_status_without_its_claims_keeps_them_from_1_37() {
 
     assert_eq!([36, 37].map(keeps), [false, true]);
 }
+
+/// The fields that are rejected when the container `name` of a pod with `spec` runs again after it exited.
+fn revive(spec: Value, statuses: &str, name: &str, exit_code: i32, restart_count: i32) -> Vec<String> {
+    let report = |state: Value, count: i32| json!({"status": {statuses: [{"name": name, "image": "i", "restartCount": count, "state": state}]}});
+    let created = create_in(release(37), pod(spec)).unwrap();
+    let exit = report(json!({"terminated": {"exitCode": exit_code}}), 0);
+    let ended = update_in(release(37), &created, "status", exit).unwrap();
+
+    fields(update_in(release(37), &ended, "status", report(json!({"running": {}}), restart_count)))
+}
+
+#[test]
+fn a_status_revives_only_a_container_that_may_restart() {
+    let with = |policy: &str, container: Value| {
+        let mut spec = in_container(container);
+        spec["restartPolicy"] = policy.into();
+        spec
+    };
+    let rule = |action: &str| {
+        let rules = json!([{"action": action, "exitCodes": {"operator": "In", "values": [42]}}]);
+        json!({"restartPolicy": "Never", "restartPolicyRules": rules})
+    };
+
+    for (spec, exit_code, restart_count, is_accepted) in [
+        (with("Always", json!({})), 0, 0, true),
+        (with("Never", json!({})), 1, 1, false),
+        (with("OnFailure", json!({})), 0, 0, false),
+        (with("OnFailure", json!({})), 1, 0, true),
+        (with("OnFailure", json!({})), 0, 1, true),
+        (with("Always", json!({"restartPolicy": "Never"})), 1, 0, false),
+        (with("Never", rule("Restart")), 42, 0, true),
+        (with("Never", rule("Restart")), 1, 0, false),
+        (with("Never", rule("RestartAllContainers")), 0, 0, true),
+    ] {
+        let rejected = revive(spec.clone(), "containerStatuses", "c", exit_code, restart_count);
+        let expected: &[&str] = if is_accepted { &[] } else { &["status.containerStatuses[0].state"] };
+        assert_eq!(rejected, expected, "{spec} {exit_code} {restart_count}");
+    }
+}
+
+#[test]
+fn a_status_revives_a_sidecar_but_no_ephemeral_container() {
+    let mut spec = with_init_container(json!({"restartPolicy": "Always"}));
+    spec["restartPolicy"] = "Never".into();
+
+    assert_eq!(revive(spec, "initContainerStatuses", "i", 0, 0), VALID);
+    assert_eq!(
+        revive(json!({}), "ephemeralContainerStatuses", "e", 1, 1),
+        ["status.ephemeralContainerStatuses[0].state"]
+    );
+}
