@@ -65,12 +65,13 @@ fn resource(mut words: Words) -> Result<(Resource, Lifecycle), &'static str> {
         storage_version: version,
     };
 
-    let mut lifecycle = Lifecycle { since: Release::OLDEST, deprecated: None };
+    let mut lifecycle = Lifecycle::ALWAYS;
     let release = |minor| Release::of_data(minor).ok_or("an unknown release");
     for word in words {
         match word.split_once('=') {
             Some(("since", minor)) => lifecycle.since = release(minor)?,
             Some(("deprecated", minor)) => lifecycle.deprecated = Some(release(minor)?),
+            Some(("needs", gates)) => lifecycle.needs = gates,
             Some(("short", names)) => resource.short_names = names.split(',').collect(),
             Some(("cat", names)) => resource.categories = names.split(',').collect(),
             Some(("key", prefix)) => resource.storage = Storage::Stored { prefix: format!("{REGISTRY}/{prefix}") },

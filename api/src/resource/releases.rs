@@ -3,6 +3,7 @@
 use std::sync::LazyLock;
 
 use super::{Resource, parse, preference};
+use crate::features::Features;
 use crate::gvk::GroupVersion;
 use crate::release::Release;
 
@@ -13,6 +14,18 @@ pub struct Lifecycle {
     pub since: Release,
     /// The first release in which it is deprecated.
     pub deprecated: Option<Release>,
+    /// The feature gates without which nothing acts on its objects, separated by commas.
+    pub(super) needs: &'static str,
+}
+
+impl Lifecycle {
+    /// That of a resource which is the same in all releases.
+    pub const ALWAYS: Self = Self { since: Release::OLDEST, deprecated: None, needs: "" };
+
+    /// A gate that is not on, and without which the resource's objects are only stored.
+    pub fn lacking_gate(self, features: Features) -> Option<&'static str> {
+        self.needs.split_terminator(',').find(|gate| !features.is_on(gate))
+    }
 }
 
 static ALL: LazyLock<Vec<(Resource, Lifecycle)>> = LazyLock::new(|| {
@@ -55,5 +68,18 @@ mod tests {
             assert_eq!(stored.map(|stored| &stored.storage), Some(&resource.storage), "{}", resource.gvk());
         }
         assert!(resources_of(Release::NEWEST).count() > resources_of(Release::OLDEST).count());
+    }
+
+    /// A released route stays, so one whose feature never became stable here must say that it does nothing.
+    #[test]
+    fn a_resource_without_a_stable_version_names_the_gates_that_it_needs() {
+        let newest = Features::of(Release::NEWEST);
+        for (resource, lifecycle) in all_resources() {
+            let has_stable_version = resources_of(Release::NEWEST)
+                .any(|other| other.group == resource.group && other.plural == resource.plural && other.version == "v1");
+
+            assert_eq!(lifecycle.lacking_gate(newest).is_none(), has_stable_version, "{}", resource.gvk());
+            assert!(lifecycle.needs.split_terminator(',').all(|gate| Features::gates().any(|known| known == gate)));
+        }
     }
 }

@@ -80,7 +80,7 @@ impl ServedResource {
             list_kind: kind.list_kind.clone(),
             has_protobuf: false,
             api: ApiResource::from(&**kind),
-            lifecycle: Lifecycle { since: Release::OLDEST, deprecated: None },
+            lifecycle: Lifecycle::ALWAYS,
             retired,
             number: NUMBERS.fetch_add(1, Ordering::Relaxed),
             cache: OnceLock::new(),

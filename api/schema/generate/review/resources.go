@@ -13,7 +13,7 @@ import (
 type Resource []string
 
 // The options of an R line that discovery does not show.
-var undiscovered = []string{"key", "virtual", "stored", "since", "deprecated"}
+var undiscovered = []string{"key", "virtual", "stored", "since", "deprecated", "needs"}
 
 // entry is a resource in kubernetes.resources.
 type entry struct {

@@ -8,6 +8,7 @@ use super::strategy::{GenerationRule, StatusRule};
 use crate::context::RequestContext;
 use crate::metadata::{validate_finalizers, validate_metadata_in, validate_metadata_update};
 use crate::patch::{keep_times_if_unchanged, without_managed_fields};
+use crate::recorder::Recorder;
 use crate::validate;
 use crate::warnings::webhook_rules::excluded_rule_warnings;
 
@@ -16,12 +17,19 @@ use crate::warnings::webhook_rules::excluded_rule_warnings;
 pub struct WriteRules<'a> {
     pub(super) descriptor: &'a ResourceDescriptor,
     pub(super) features: Features,
+    recorder: Option<&'a Recorder>,
 }
 
 impl<'a> WriteRules<'a> {
     /// The rules of this kind under these features.
     pub fn new(descriptor: &'a ResourceDescriptor, features: Features) -> Self {
-        Self { descriptor, features }
+        Self { descriptor, features, recorder: None }
+    }
+
+    /// The same rules, which warn `recorder` of each field that they drop.
+    #[must_use]
+    pub fn recording(self, recorder: &'a Recorder) -> Self {
+        Self { recorder: Some(recorder), ..self }
     }
 
     /// Fills in absent fields; idempotent.
@@ -169,8 +177,11 @@ impl<'a> WriteRules<'a> {
     fn screen(self, new: &mut Value, old: Option<&Value>) -> Vec<field::Error> {
         let Some(ty) = self.descriptor.built_in_type() else { return Vec::new() };
         (self.descriptor.strategy.drop_gated)(new, self.features);
-        let refused = validate::drop_unserved(self.features, ty, new, old);
-        [refused, validate::operation(self.features, "sent", new, &Value::Null)].concat()
+        let dropped = validate::drop_unserved(self.features, ty, new, old);
+        if let Some(recorder) = self.recorder {
+            recorder.warn_all(dropped.warnings);
+        }
+        [dropped.errors, validate::operation(self.features, "sent", new, &Value::Null)].concat()
     }
 
     /// What is wrong with a prepared object that is to be created.
@@ -197,7 +208,7 @@ impl<'a> WriteRules<'a> {
 
     /// What is wrong with an update beyond its metadata.
     fn update_errors(self, new: &Value, old: &Value, subresource: &str) -> Vec<field::Error> {
-        let Self { descriptor: ResourceDescriptor { custom, strategy, .. }, features } = self;
+        let Self { descriptor: ResourceDescriptor { custom, strategy, .. }, features, .. } = self;
         if let Some(kind) = custom {
             return kind.validate_in(features.release, new, Some(old), subresource);
         }

@@ -1,7 +1,7 @@
 //! Fields that a cluster does not serve: those of a later release, and those behind a feature gate that is not on (the
 //! `dropDisabledFields` of upstream's strategies).
 //!
-//! A write loses such a field. If Kubernetes has the feature on and Xebec lacks it, the write is refused instead, since
+//! A write loses such a field, and gets a warning. If Kubernetes has the feature on and Xebec lacks it, the write is refused instead, since
 //! its client counts on the field. So is an allocation or a device that would grant more without it. None of this applies if the stored
 //! object uses the field already, or another one of its gate: what another release stored stays, and the fields of one feature depend on
 //! each other.
@@ -126,6 +126,18 @@ impl Unserved {
         Some(Error::forbidden(&self.path, why))
     }
 
+    /// A status asks for nothing, and the decoder has reported a later release's field as unknown.
+    fn warning(&self) -> Option<String> {
+        let path = self.path.as_str();
+        if self.asks_nothing || self.reason != Reason::Off || path.starts_with("status") {
+            return None;
+        }
+        Some(match self.route.gate {
+            Gate::Named(feature) => format!("{path} is dropped: the feature {feature} is off"),
+            _ => format!("{path} is dropped: its feature is off"),
+        })
+    }
+
     fn usage(&self) -> Usage {
         match self.route.gate {
             Gate::Named(name) if self.reason != Reason::LaterRelease => Usage::Gate(name),
@@ -213,13 +225,16 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Removes the fields of `new` that are not served, and returns an error for those that the write cannot do without.
-pub(crate) fn drop_unserved(
-    features: Features,
-    ty: &'static Type,
-    new: &mut Value,
-    stored: Option<&Value>,
-) -> Vec<Error> {
+/// What the client learns of the fields that a write has lost.
+#[derive(Default)]
+pub(crate) struct Dropped {
+    /// For those that the write cannot do without.
+    pub errors: Vec<Error>,
+    pub warnings: Vec<String>,
+}
+
+/// Removes the fields of `new` that are not served.
+pub(crate) fn drop_unserved(features: Features, ty: &'static Type, new: &mut Value, stored: Option<&Value>) -> Dropped {
     drop_along(&ROUTES, features, ty, new, stored)
 }
 
@@ -229,7 +244,7 @@ fn drop_along(
     ty: &'static Type,
     new: &mut Value,
     stored: Option<&Value>,
-) -> Vec<Error> {
+) -> Dropped {
     let mut found = Search::run(routes, features, ty, new);
     if let Some(stored) = stored
         && !found.is_empty()
@@ -238,10 +253,12 @@ fn drop_along(
         found.retain(|one| !in_use.contains(&one.usage()));
     }
 
-    let mut errors = Vec::new();
+    let mut dropped = Dropped::default();
     for one in found {
-        if errors.len() < ERRORS_MAX {
-            errors.extend(one.refusal());
+        match one.refusal() {
+            Some(error) if dropped.errors.len() < ERRORS_MAX => dropped.errors.push(error),
+            None if dropped.warnings.len() < ERRORS_MAX => dropped.warnings.extend(one.warning()),
+            _ => {}
         }
 
         let Unserved { route, parent, .. } = one;
@@ -249,7 +266,7 @@ fn drop_along(
             parent.remove(route.field.name);
         }
     }
-    errors
+    dropped
 }
 
 /// The paths of an object's fields that a later release has added. To this release they are unknown fields.
@@ -294,7 +311,7 @@ mod tests {
 
     /// What is left of a Secret, and the errors.
     fn written(mut new: Value, stored: Option<&Value>) -> (Value, Vec<String>) {
-        let errors = drop_along(&MISSING, Features::of(Release::NEWEST), secret(), &mut new, stored);
+        let errors = drop_along(&MISSING, Features::of(Release::NEWEST), secret(), &mut new, stored).errors;
         (new, errors.iter().map(Error::to_string).collect())
     }
 

@@ -7,22 +7,14 @@ use xebec_api::{GroupKind, Status};
 use xebec_apiserver_core::admission::Request;
 use xebec_apiserver_core::admission::claim_status::{StatusPermission, claim_status_permissions};
 
-const IDLE_RULE: &str =
-    "this rule has no effect until Kubernetes 1.37 is served with the features DRADeviceTaints and DRADeviceTaintRules";
-
-/// Warns of a DeviceTaintRule that nothing honours, and checks who changes a claim's status.
+/// Checks who changes a claim's status.
 pub(super) async fn validate(
     authorizer: &Authorizer,
     request: &ResourceRequest,
     admitted: &Request<'_>,
     object: &Value,
 ) -> Result<(), Status> {
-    let registry = &request.objects.registry;
-    let is_rule = admitted.resource.resource == "devicetaintrules" && admitted.subresource.is_empty();
-    if is_rule && registry.find("resource.k8s.io", "v1", "devicetaintrules").is_none() {
-        request.recorder.warn(IDLE_RULE);
-    }
-    if !registry.features().is_on("DRAResourceClaimGranularStatusAuthorization") {
+    if !request.objects.registry.features().is_on("DRAResourceClaimGranularStatusAuthorization") {
         return Ok(());
     }
 

@@ -48,6 +48,7 @@ pub async fn dispatch(
     let group = &request.info.api_group;
     let resource = &request.info.resource;
     request.recorder.warn_all(xebec_apiserver_core::warnings::of_resource(group, resource).map(str::to_owned));
+    warn_if_idle(&request);
 
     if request.info.verb == Verb::Watch && crate::http::websocket::is_websocket(&request.headers) {
         crate::watch::upgrade(http_request, Box::pin(read(app, &request)).await?)
@@ -55,6 +56,17 @@ pub async fn dispatch(
         Box::pin(read(app, &request)).await
     } else {
         change(app, &request, &body::Payload::read(&app.bodies, &request, http_request).await?).await
+    }
+}
+
+/// A released route stays served, also if nothing acts on its objects. Their writers are told.
+fn warn_if_idle(request: &ResourceRequest) {
+    let served = &request.served;
+    if matches!(request.info.verb, Verb::Create | Verb::Update | Verb::Patch)
+        && let Some(gate) = served.lifecycle.lacking_gate(request.objects.registry.features())
+    {
+        let kind = &served.descriptor.gvk.kind;
+        request.recorder.warn(format!("a {kind} is stored, but has no effect: the feature {gate} is off"));
     }
 }
 

@@ -98,7 +98,7 @@ impl ResourceRequest {
 
     /// The rules of its kind in the cluster's release.
     pub fn rules(&self) -> WriteRules<'_> {
-        WriteRules::new(&self.served.descriptor, self.objects.registry.features())
+        WriteRules::new(&self.served.descriptor, self.objects.registry.features()).recording(&self.recorder)
     }
 
     /// The release that is served now.

@@ -76,6 +76,21 @@ async fn a_taint_rule_gets_a_time_and_a_warning_only_where_it_has_no_effect() {
 }
 
 #[tokio::test]
+async fn a_gang_is_stored_with_a_warning() {
+    const WORKLOADS: &str = "/apis/scheduling.k8s.io/v1alpha1/namespaces/default/workloads";
+    let world = World::new();
+    let api = world.client(&world.server().await, Some("admin"));
+    let groups = json!([{"name": "all", "policy": {"gang": {"minCount": 3}}}]);
+    let gang = json!({"metadata": {"name": "train"}, "spec": {"podGroups": groups}});
+
+    let response = api.send(Method::POST, WORKLOADS, "application/json", gang.to_string().into()).await;
+
+    assert_eq!(response.status(), StatusCode::CREATED);
+    let expected = "299 - \"a Workload is stored, but has no effect: the feature GenericWorkload is off\"";
+    assert!(response.headers().get_all("warning").iter().any(|warning| warning == expected));
+}
+
+#[tokio::test]
 async fn a_claim_is_charged_under_the_extended_resource_of_its_class() {
     let world = World::new();
     let api = world.client(&world.server_with(&["--emulated-version=1.36"]).await, Some("admin"));

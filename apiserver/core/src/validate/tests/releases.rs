@@ -255,3 +255,20 @@ fn a_rehearsal_of_lowering_names_a_sysctl_that_pod_security_would_reject_and_no_
         r#"Pod ns/x would violate PodSecurity "baseline:latest": forbidden sysctls (net.ipv4.tcp_notsent_lowat)"#;
     assert_eq!(rehearsal(&stored, NEWEST, OLDEST), [expected]);
 }
+
+#[test]
+fn a_dropped_field_gets_a_warning() {
+    let warnings = |release: Release, mut object: Value| {
+        let descriptor = descriptor(&object);
+        let recorder = crate::Recorder::default();
+        let rules = WriteRules::new(&descriptor, Features::of(release)).recording(&recorder);
+        rules.before_create(&mut object, "ns", &test_context(User::default()), 0).unwrap();
+        recorder.warnings()
+    };
+    let in_gang = pod(json!({"workloadRef": {"name": "train", "podGroup": "all"}}));
+    let bundle = "spec.volumes[0].projected.sources[0].clusterTrustBundle is dropped: the feature ClusterTrustBundleProjection is off";
+
+    assert_eq!(warnings(NEWEST, in_gang), ["spec.workloadRef is dropped: its feature is off"]);
+    assert_eq!(warnings(OLDEST, pod_with_trust_bundle()), [bundle]);
+    assert!(warnings(NEWEST, pod_with_trust_bundle()).is_empty());
+}
