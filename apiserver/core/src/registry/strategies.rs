@@ -169,7 +169,9 @@ fn of_workload(kind: &str, version: &str) -> &'static Strategy {
             ..SPEC
         },
         "CronJob" => &Strategy { default: defaults::cron_job, name: validate::cron_job_name, ..SPEC },
-        "HorizontalPodAutoscaler" if version == "v1" => &Strategy { round_trip: autoscaler_round_trip, ..AUTOSCALER },
+        "HorizontalPodAutoscaler" if version == "v1" => {
+            &Strategy { round_trip: autoscaler_round_trip, stored_spec: Some(autoscaler_spec), ..AUTOSCALER }
+        }
         "HorizontalPodAutoscaler" => &AUTOSCALER,
         _ => &D,
     }
@@ -310,6 +312,13 @@ fn of_other(group: &str, kind: &str) -> &'static Strategy {
 fn autoscaler_round_trip(object: &mut Value) {
     Conversion::AutoscalerV1.store(object);
     Conversion::AutoscalerV1.serve(object);
+}
+
+/// In v1, its behavior and most of its metrics are annotations.
+fn autoscaler_spec(object: &Value) -> Value {
+    let mut stored = object.clone();
+    Conversion::AutoscalerV1.store(&mut stored);
+    meta::remove(&mut stored, &["spec"]).unwrap_or_default()
 }
 
 fn csr_status(name: &str, new: &mut Value, stored: &Value, ctx: &RequestContext) -> Result<(), Status> {

@@ -77,6 +77,8 @@ pub struct Strategy {
     pub later_warnings: LaterWarnings,
     /// The feature gate with which a change of the spec makes a new generation.
     pub generation_gate: Option<&'static str>,
+    /// The spec in the stored version, if the served one has parts of it elsewhere.
+    pub stored_spec: Option<fn(&Value) -> Value>,
     /// The feature gate with which any DNS label is a name.
     pub name_gate: Option<&'static str>,
     /// Whether `validate` checks more than the rules file does. No feature gate reaches that code.
@@ -148,6 +150,7 @@ impl Strategy {
         prepare_with_features: |_, _, _, _| {},
         later_warnings: |_, _, _| Vec::new(),
         generation_gate: None,
+        stored_spec: None,
         name_gate: None,
         has_own_validation: false,
         qualifies_finalizers: true,

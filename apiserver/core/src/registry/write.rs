@@ -270,7 +270,10 @@ impl<'a> WriteRules<'a> {
         let changed = match self.generation_rule() {
             GenerationRule::None => return,
             _ if counted.is_some_and(|field| counted_entries(new, field) != counted_entries(old, field)) => true,
-            GenerationRule::Spec => new.get("spec") != old.get("spec"),
+            GenerationRule::Spec => match strategy.stored_spec.filter(|_| subresource.is_empty()) {
+                Some(stored_spec) => stored_spec(new) != stored_spec(old),
+                None => new.get("spec") != old.get("spec"),
+            },
             GenerationRule::Content => content(new, status) != content(old, status),
         };
 

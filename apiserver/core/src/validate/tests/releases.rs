@@ -114,6 +114,26 @@ fn an_autoscaler_may_scale_to_zero_and_counts_generations_later() {
 }
 
 #[test]
+fn an_autoscalers_annotations_in_v1_count_as_its_spec() {
+    const BEHAVIOR: &str = "autoscaling.alpha.kubernetes.io/behavior";
+    let target = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "d"});
+    let mut sent =
+        object("autoscaling/v1", "HorizontalPodAutoscaler", json!({"scaleTargetRef": target, "maxReplicas": 3}));
+    let policies = json!([{"Type": "Pods", "Value": 1, "PeriodSeconds": 60}]);
+    let behavior = json!({"ScaleDown": {"SelectPolicy": "Max", "Policies": policies}});
+    meta::set_annotation(&mut sent, BEHAVIOR, &behavior.to_string());
+    let stored = create_in(NEWEST, sent).unwrap();
+
+    let generation = |annotations: Value| {
+        let patch = json!({"metadata": {"annotations": annotations}});
+        meta::generation(&update_in(NEWEST, &stored, "", patch).unwrap())
+    };
+
+    assert_eq!(generation(json!({"note": "a"})), 1);
+    assert_eq!(generation(json!({BEHAVIOR: null})), 2);
+}
+
+#[test]
 fn a_migration_that_has_ended_stays_so() {
     let migration =
         object("storagemigration.k8s.io/v1", "StorageVersionMigration", json!({"resource": {"resource": "foo"}}));
