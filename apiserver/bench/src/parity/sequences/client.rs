@@ -61,8 +61,9 @@ impl<'a> Client<'a> {
             Step::EventsToEnd => self.events(None).await?,
         };
 
-        if step.is_dry_run() {
-            // What a dry run chooses is not reserved, and may be chosen again.
+        if step.is_dry_run() || !response.is_success() {
+            // What a dry run chooses is not reserved, and may be chosen again. A rejection may quote the UID of an object that
+            // never existed, on one side only, which would shift the numbers of all later ones.
             self.aliases.clone().rewrite(&mut response.body);
         } else {
             self.aliases.rewrite(&mut response.body);

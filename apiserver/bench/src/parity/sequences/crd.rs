@@ -8,7 +8,7 @@ use xebec_store_rng::SeededRng;
 use super::{
     schema::{self, Facet, Field},
     script::{Resource, Script},
-    step::{Request, Step},
+    step::{DELETION_MARK, Request, Step},
     template::Extent,
     webhooks::size_field,
 };
@@ -287,7 +287,7 @@ impl Crd {
 
         script.steps.push(Step::Watch(script.collection(resource)));
         script.send(Request::new(Method::DELETE, self.path(), json!({})));
-        script.steps.push(Step::AwaitText { request: Request::get(&held), text: "deletionTimestamp".into() });
+        script.steps.push(Step::AwaitText { request: Request::get(&held), text: DELETION_MARK.into() });
         script.steps.push(Step::Converge(Request::get(self.path())));
 
         let mut late = script.draw(&resource.templates["object"], Extent::Least);

@@ -142,7 +142,13 @@ async fn run(apis: [&Api; 2], script: &Script, is_replay: bool, criteria: Criter
     for (index, step) in script.steps.iter().enumerate() {
         let case = Case { seed: script.seed, index, step };
         let (stock, ours) = match perform(&mut clients, step, criteria).await {
-            Ok(responses) => responses,
+            Ok(Some(responses)) => responses,
+            Ok(None) => {
+                outcome.explained += 1;
+                outcome.cut_short += 1;
+                outcome.print(&format!("(allowed) {case}: kube-apiserver has not finished deleting the CRD"));
+                break;
+            }
             Err(error) => {
                 outcome.failed = 1;
                 outcome.print(&format!("Failure: {case}: {error:#}"));
@@ -166,16 +172,25 @@ async fn run(apis: [&Api; 2], script: &Script, is_replay: bool, criteria: Criter
     outcome
 }
 
-async fn perform([stock, ours]: &mut [Client<'_>; 2], step: &Step, criteria: Criteria) -> Result<(Response, Response)> {
+/// `None` if kube-apiserver does not finish deleting a CRD, which leaves nothing to compare with. Its finalizer never does if it
+/// cannot list the objects, and retries a failed check only after a minute.
+async fn perform(
+    [stock, ours]: &mut [Client<'_>; 2],
+    step: &Step,
+    criteria: Criteria,
+) -> Result<Option<(Response, Response)>> {
     let started = Instant::now();
     loop {
         let (expected, actual) = join(stock.perform(step), ours.perform(step)).await;
+        if expected.is_err() && step.awaits_deletion() {
+            return Ok(None);
+        }
         let (expected, actual) = (expected.context("stock")?, actual.context("xebec")?);
 
         let is_open = |(aspect, sides): (Aspect, String)| aspect.is_grave() && !criteria.explains(&sides);
         let may_converge = matches!(step, Step::Converge(_)) && started.elapsed() < PATIENCE / 2;
         if !(may_converge && actual.difference_from(&expected).is_some_and(is_open)) {
-            return Ok((expected, actual));
+            return Ok(Some((expected, actual)));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

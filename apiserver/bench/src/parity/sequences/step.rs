@@ -8,6 +8,8 @@ use serde_json::Value;
 use crate::api::JSON;
 
 pub const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
+/// What an object has once its deletion has begun.
+pub const DELETION_MARK: &str = "deletionTimestamp";
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Request {
@@ -97,6 +99,15 @@ impl fmt::Display for Step {
 }
 
 impl Step {
+    /// Whether it waits for the server to delete a CRD, or the CRD's objects.
+    pub fn awaits_deletion(&self) -> bool {
+        match self {
+            Self::AwaitGone(_) => true,
+            Self::AwaitText { text, .. } => text == DELETION_MARK,
+            _ => false,
+        }
+    }
+
     pub fn is_dry_run(&self) -> bool {
         match self {
             Self::Send(Request { path: query, .. }) | Self::Update { query, .. } => query.contains("dryRun"),
