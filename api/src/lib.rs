@@ -41,5 +41,5 @@ pub use features::{Feature, Features, GateSettings};
 pub use gvk::{GroupKind, GroupResource, GroupVersion, GroupVersionKind, GroupVersionResource, ParseGroupVersionError};
 pub use int_or_string::IntOrString;
 pub use quantity::Quantity;
-pub use release::{MINOR_VERSION_HEADER, NEWEST_RELEASE_ANNOTATION, Release, UnknownRelease};
+pub use release::{MINOR_VERSION_HEADER, NEWEST_RELEASE_ANNOTATION, Release, UnknownRelease, UnservedCluster};
 pub use status::Status;

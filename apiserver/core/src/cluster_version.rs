@@ -30,7 +30,7 @@ const DEVICE_CLASS_PREFIX: &str = "deviceclass.resource.kubernetes.io/";
 pub struct Master {
     /// Its advertised address.
     pub address: String,
-    /// The newest release that it can serve; `None` for a binary that knows only the oldest.
+    /// The newest release that it can serve; `None` for a binary that knows only [`Release::UNRECORDED`].
     pub newest: Option<String>,
     /// Its `--emulated-version`.
     pub emulated: Option<String>,
@@ -44,7 +44,7 @@ fn minor_of(version: &str) -> Option<u32> {
 /// Why a master would not serve `target`.
 pub fn master_blocker(master: &Master, target: Release) -> Option<String> {
     let Master { address, newest, emulated } = master;
-    let newest = newest.as_deref().and_then(minor_of).unwrap_or(Release::OLDEST.minor());
+    let newest = newest.as_deref().and_then(minor_of).or(minor_of(Release::UNRECORDED)).unwrap_or_default();
 
     match emulated {
         Some(version) if *version != target.to_string() => {

@@ -30,6 +30,7 @@ use crate::{
         config::Config,
         config_check, encryption,
         keys::Keys,
+        kubernetes_version,
         named_files::NamedFiles,
         needed_keys, program,
         records::SETTINGS_KEY,
@@ -214,7 +215,11 @@ async fn adopt(machine: &Machine, force: bool) -> Result<()> {
     ensure!(force, "refused: {conflict}. --force overrides this check");
 
     store.put(SETTINGS_KEY, serde_json::to_vec(&own)?).await?;
-    files::write_json(&machine.dir.join(SETTINGS_FILE), &own)?;
+    let raised_version = kubernetes_version::raised_version(machine, &store).await?;
+    files::write_json(
+        &machine.dir.join(SETTINGS_FILE),
+        &kubernetes_version::with_note(own, raised_version.as_deref()),
+    )?;
     outln!("recorded; give every machine these settings, restart the masters, and run `xebec join` again on the nodes");
     Ok(())
 }

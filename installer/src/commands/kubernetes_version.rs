@@ -51,7 +51,10 @@ struct DeprecatedRequest {
 
 /// A master of release 0.3 does not have the path.
 #[derive(Debug, thiserror::Error)]
-#[error("refused: a master serves only Kubernetes {}; run `xebec upgrade` with the new package first", Release::OLDEST)]
+#[error(
+    "refused: a master serves only Kubernetes {}; run `xebec upgrade` with the new package first",
+    Release::UNRECORDED
+)]
 struct OldMaster;
 
 /// One response of a rehearsal. Only the first has blockers and changes.
@@ -175,7 +178,7 @@ pub(super) async fn change(
 
 /// The lease of a slow master may have expired, and then it is no blocker. An old one does not serve this path.
 async fn require_new_masters(cluster: &Cluster, target: Release) -> Result<()> {
-    if target > Release::OLDEST {
+    if target.to_string() != Release::UNRECORDED {
         for server in &cluster.servers {
             call::<State>(server, Method::GET, PATH).await?;
         }
@@ -187,7 +190,7 @@ async fn wait_until_followed(cluster: &Cluster, target: Release, limit: Duration
     for server in &cluster.servers {
         let followed = retry(limit, async || {
             let version = match call::<State>(server, Method::GET, PATH).await {
-                Err(error) if error.is::<OldMaster>() => Release::OLDEST.to_string(),
+                Err(error) if error.is::<OldMaster>() => Release::UNRECORDED.to_owned(),
                 state => state?.version,
             };
             ensure!(version == target.to_string(), "it serves {version}");

@@ -10,7 +10,9 @@ use crate::{commands::CheckArgs, files};
 
 /// The machine's copy of the cluster's settings. A node's is from its join. Fails if this binary cannot serve the cluster.
 pub fn cluster_settings(machine: &Machine) -> Result<Option<Settings>> {
-    files::read_json(&machine.dir.join(SETTINGS_FILE))?.map(kubernetes_version::without_note).transpose()
+    let has_served = machine.installation.master.as_ref().is_some_and(|master| master.has_data);
+    let noted: Option<Settings> = files::read_json(&machine.dir.join(SETTINGS_FILE))?;
+    noted.map(|settings| kubernetes_version::without_note(settings, has_served)).transpose()
 }
 
 impl Machine {

@@ -49,12 +49,12 @@ impl Machine {
     }
 }
 
-/// The version in the store, unless that is the oldest. As text: a later binary may have written it.
+/// The version in the store, unless that is [`Release::UNRECORDED`]. As text: a later binary may have written it.
 pub async fn raised_version(machine: &Machine, store: &StoreClient) -> Result<Option<String>> {
     let found = store.get(&machine.registry_key(VERSION_KEY)).await?;
 
     let version = found.map(|found| String::from_utf8_lossy(&found.value).into_owned());
-    Ok(version.filter(|version| *version != Release::OLDEST.to_string()))
+    Ok(version.filter(|version| version.as_str() != Release::UNRECORDED))
 }
 
 /// The cluster's settings as a master keeps them on its disk.
@@ -65,12 +65,13 @@ pub fn with_note(mut settings: Settings, raised_version: Option<&str>) -> Settin
     settings
 }
 
-/// The reverse of [`with_note`]. Fails if this binary cannot serve the noted version.
-pub fn without_note(mut settings: Settings) -> Result<Settings> {
-    if let Some(note) = settings.0.remove(NOTE_KEY) {
-        let version = note.split(' ').next().unwrap_or_default();
-        let remedy = "install a later one, and lower the version with it before you return to this one";
-        version.parse::<Release>().with_context(|| format!("this package cannot serve the cluster; {remedy}"))?;
+/// The reverse of [`with_note`]. Fails if this binary cannot serve the noted version. A master that `has_served` and has no note
+/// is at [`Release::UNRECORDED`].
+pub fn without_note(mut settings: Settings, has_served: bool) -> Result<Settings> {
+    let note = settings.0.remove(NOTE_KEY);
+    let version = note.as_deref().and_then(|note| note.split(' ').next());
+    if version.is_some() || has_served {
+        Release::of_cluster(version).context("this package cannot serve the cluster")?;
     }
     Ok(settings)
 }
@@ -125,7 +126,13 @@ mod tests {
 
         check(None).unwrap();
         check(Some("1.37")).unwrap();
-        assert!(check(Some("1.99")).unwrap_err().to_string().starts_with("this package cannot serve the cluster"));
+        for (version, remedy) in [("1.99", "install a later package"), ("1.34", "install the earlier package")] {
+            let refusal = format!("{:#}", check(Some(version)).unwrap_err());
+            assert!(
+                refusal.starts_with("this package cannot serve the cluster") && refusal.contains(remedy),
+                "{refusal}"
+            );
+        }
 
         // What release 0.3 makes of the file.
         assert!(own.conflict(&with_note(own.clone(), None)).is_none());

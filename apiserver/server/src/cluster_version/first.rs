@@ -3,7 +3,7 @@
 //! Every API server creates namespaces at its first start, and never deletes `default`. So a store without a namespace is a new
 //! cluster's, and a server records its version there before it creates one. The transaction compares that there is still neither a
 //! version nor a namespace: of several masters that start at once, one decides, and a server of an earlier release that was faster
-//! leaves the cluster at the oldest version. After a crash there is either a version or still a new store.
+//! leaves the cluster at 1.35. After a crash there is either a version or still a new store.
 //!
 //! Data without a version gets none, wherever it came from, unless `--imported-kubernetes-version` names it.
 

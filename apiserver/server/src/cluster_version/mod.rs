@@ -1,9 +1,9 @@
 //! The cluster's Kubernetes version: one value in the store, which every API server follows without a restart (ADR 122).
 //!
-//! A new store gets the value [first]; data without it is at the oldest release. A server reads it before it serves its first
+//! A new store gets the value [first]; data without it is at 1.35. A server reads it before it serves its first
 //! object, and again with each renewal of its lease. For those few seconds masters may differ, which is safe: all releases store the
-//! same versions, and a write keeps the fields that its stored object uses. A value that this binary does not know fails every
-//! request for an object, since serving an older release would drop fields.
+//! same versions, and a write keeps the fields that its stored object uses. A value that this binary does not serve fails every
+//! request for an object: serving an older release would drop fields, and serving a later one would raise the cluster unasked.
 
 mod deprecated_use;
 mod first;
@@ -59,12 +59,9 @@ impl ClusterVersion {
     /// Reads the version in the store, and serves it unless one is emulated.
     pub async fn read(&self) -> Result<StoredVersion, Status> {
         let (found, revision) = first::get_or_record(self, &self.objects.path(KEY)).await?;
-        let release = found.as_ref().map_or(Ok(Release::OLDEST), |kv| String::from_utf8_lossy(&kv.value).parse());
-        let release = release.map_err(|error| {
-            Status::service_unavailable(format!(
-                "this binary cannot serve the cluster's version: {error}; install a later one"
-            ))
-        })?;
+        let stored = found.as_ref().map(|kv| String::from_utf8_lossy(&kv.value).into_owned());
+        let release =
+            Release::of_cluster(stored.as_deref()).map_err(|error| Status::service_unavailable(error.to_string()))?;
 
         self.adopt(release, revision);
         Ok(StoredVersion { release, mod_revision: found.map_or(0, |kv| kv.mod_revision) })
