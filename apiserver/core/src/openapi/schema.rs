@@ -1,6 +1,7 @@
 //! Schemas of types.
 
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
 use serde_json::{Map, Value, json};
 use xebec_api::Release;
@@ -34,6 +35,28 @@ const UNIONS: [Union; 5] = [
     ("flowcontrol.v1.Subject", "kind", &[("group", "Group"), ("serviceAccount", "ServiceAccount"), ("user", "User")]),
 ];
 
+/// A field on a line of `required.txt`.
+struct RequiredChange {
+    since_minor: u32,
+    owner: &'static str,
+    field: &'static str,
+    is_required: bool,
+}
+
+static REQUIRED_CHANGES: LazyLock<Vec<RequiredChange>> = LazyLock::new(|| {
+    let mut changes = Vec::new();
+    for line in include_str!("required.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let words: Vec<&'static str> = line.split(' ').collect();
+        let since_minor = words[0].parse().expect("a line begins with a minor version, as a test shows");
+
+        for &word in &words[2..] {
+            let is_required = word.starts_with('+');
+            changes.push(RequiredChange { since_minor, owner: words[1], field: &word[1..], is_required });
+        }
+    }
+    changes
+});
+
 impl<'a> Schemas<'a> {
     pub(super) fn new(release: Release, dialect: Dialect, descriptions: &'a Descriptions) -> Self {
         Self { dialect, descriptions, api_schema: built_in_schema(), release }
@@ -44,6 +67,12 @@ impl<'a> Schemas<'a> {
         let mut fields = ty.json_fields();
         fields.retain(|field| field_since(ty, field) <= self.release);
         fields
+    }
+
+    fn is_required(&self, ty: &Type, field: &Field) -> bool {
+        let mut changes = REQUIRED_CHANGES.iter().filter(|change| self.release.is_at_least(change.since_minor));
+        let last = changes.rfind(|change| change.owner == ty.name && change.field == field.name);
+        last.map_or(field.required, |change| change.is_required)
     }
 
     /// All schemas these lead to, by OpenAPI name.
@@ -97,7 +126,7 @@ impl<'a> Schemas<'a> {
                 field.name.to_owned(),
                 self.described_property(property, self.descriptions.of_field(&name, field.name)),
             );
-            if field.required {
+            if self.is_required(ty, field) {
                 required.push(field.name);
             }
         }

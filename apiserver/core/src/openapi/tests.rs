@@ -161,6 +161,17 @@ fn explain_and_field_validation_find_what_they_look_for() {
 }
 
 #[test]
+fn required_fields_follow_the_release() {
+    let required = |release: Release| {
+        let document = v3_document(release, "apis/apps/v1", &[]).unwrap();
+        document["components"]["schemas"]["io.k8s.api.apps.v1.ControllerRevision"]["required"].clone()
+    };
+
+    assert_eq!(required(Release::OLDEST), json!(["revision"]));
+    assert_eq!(required(Release::NEWEST), json!(["data"]));
+}
+
+#[test]
 fn definitions_are_published_as_they_state_their_schemas() {
     let names = json!({"plural": "widgets", "singular": "widget", "kind": "Widget", "listKind": "WidgetList"});
     let spec = json!({"type": "object", "description": "What is wanted", "properties": {

@@ -2,7 +2,7 @@
 
 use crate::aggregation::{Aggregator, Backends};
 use crate::api_resource::{ApiResource, Subresource};
-use crate::http::{Reply, bytes_reply, json_reply, negotiation_status};
+use crate::http::{Reply, bytes_reply, negotiation_status};
 use crate::metrics_api;
 use crate::objects::Objects;
 use crate::registry::ServedResource;
@@ -245,7 +245,32 @@ fn encoded(media: MediaType, mut value: Value) -> Result<Reply, Status> {
         let text = serde_saphyr::to_string(&value).map_err(|error| Status::internal_error(&error.to_string()))?;
         return Ok(bytes_reply(StatusCode::OK, media.as_str(), text));
     }
-    Ok(json_reply(StatusCode::OK, &value))
+    Ok(bytes_reply(StatusCode::OK, "application/json", in_upstreams_order(&value, &["kind", "apiVersion"])))
+}
+
+/// JSON with the keys of `first`, and then the others in the order of upstream's Go fields. Scripts search these documents as text.
+fn in_upstreams_order(value: &Value, first: &[&str]) -> String {
+    const ORDER: &str = "name singularName namespaced group groupVersion version kind verbs shortNames categories \
+        storageVersionHash versions preferredVersion";
+
+    match value {
+        Value::Object(fields) => {
+            let place = |key: &str| first.iter().copied().chain(ORDER.split(' ')).position(|known| known == key);
+            let mut entries: Vec<(&String, &Value)> = fields.iter().collect();
+            entries.sort_by_cached_key(|(key, _)| place(key).unwrap_or(usize::MAX));
+
+            let entries: Vec<String> = entries
+                .into_iter()
+                .map(|(key, field)| format!("{}:{}", json!(key), in_upstreams_order(field, &[])))
+                .collect();
+            format!("{{{}}}", entries.join(","))
+        }
+        Value::Array(items) => {
+            let items: Vec<String> = items.iter().map(|item| in_upstreams_order(item, &[])).collect();
+            format!("[{}]", items.join(","))
+        }
+        scalar => scalar.to_string(),
+    }
 }
 
 /// What storage migrators compare to learn that a resource's storage version has changed.
@@ -279,4 +304,17 @@ fn part_entry(api: &ApiResource, part: &Subresource) -> Value {
         entry["version"] = json!(version);
     }
     entry
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn discovery_has_its_keys_in_upstreams_order() {
+        let text = r#"{"kind":"APIResourceList","groupVersion":"v1","resources":[{"name":"pods","singularName":"pod","namespaced":true,"kind":"Pod","verbs":["get"]}]}"#;
+        let document: Value = serde_json::from_str(text).unwrap();
+
+        assert_eq!(in_upstreams_order(&document, &["kind", "apiVersion"]), text);
+    }
 }
