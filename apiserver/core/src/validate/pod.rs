@@ -100,7 +100,7 @@ fn pod_template(template: &Cursor<'_>) {
     }
 }
 
-fn annotations(pod: &Cursor<'_>, annotations: &Cursor<'_>) {
+pub(super) fn annotations(pod: &Cursor<'_>, annotations: &Cursor<'_>) {
     for (key, value) in annotations.entries() {
         match key {
             MIRROR_ANNOTATION if !pod.has("spec.nodeName") => {

@@ -142,10 +142,18 @@ fn fixed_annotations(pod: &Cursor<'_>) {
     }
 }
 
+/// A subresource may store no annotation that an update of the pod could not.
+fn subresource_annotations(pod: &Cursor<'_>) {
+    if pod.changed("metadata.annotations") {
+        fixed_annotations(pod);
+        super::pod::annotations(pod, &pod.at("metadata.annotations"));
+    }
+}
+
 /// A Binding brings annotations, and its target as the node's name.
 fn pod_binding(pod: &Cursor<'_>) {
     if pod.is_since(36) {
-        fixed_annotations(pod);
+        subresource_annotations(pod);
     }
     if pod.is_since(37) && pod.changed("spec.nodeName") {
         formats::dns_subdomain(&pod.aliased("spec.nodeName", "target.name"));
@@ -153,7 +161,7 @@ fn pod_binding(pod: &Cursor<'_>) {
 }
 
 fn pod_status_update(pod: &Cursor<'_>) {
-    fixed_annotations(pod);
+    subresource_annotations(pod);
     if !text(pod.old, "status.qosClass").is_empty() {
         pod.immutable("status.qosClass", "status.qosClass");
     }

@@ -196,3 +196,16 @@ fn a_status_revives_a_sidecar_but_no_ephemeral_container() {
         ["status.ephemeralContainerStatuses[0].state"]
     );
 }
+
+#[test]
+fn a_binding_stores_no_label_or_annotation_that_an_update_could_not() {
+    const COST: &str = "controller.kubernetes.io/pod-deletion-cost";
+    let stored = create_in(release(37), pod(json!({}))).unwrap();
+    let bind = |metadata: Value| {
+        fields(update_in(release(37), &stored, "binding", json!({"metadata": metadata, "spec": {"nodeName": "n"}})))
+    };
+
+    assert_eq!(bind(json!({"labels": {"zone": "a"}, "annotations": {COST: "1"}})), VALID);
+    assert_eq!(bind(json!({"labels": {"zone": "a b"}})), ["metadata.labels"]);
+    assert_eq!(bind(json!({"annotations": {COST: "much"}})), [format!("metadata.annotations[{COST}]")]);
+}
