@@ -1,22 +1,17 @@
 //! DefaultStorageClass, StorageObjectInUseProtection and PersistentVolumeClaimResize; and DefaultIngressClass, which
 //! chooses a default in the same way.
 
-use std::cmp::Reverse;
-
 use serde_json::Value;
 use xebec_api::pod_resources::amounts;
 use xebec_api::typed::enums::ClaimPhase;
 use xebec_api::{Status, meta};
 
 use super::{Operation, Request, Snapshot};
-use crate::storage_class::{DEFAULT_CLASS_ANNOTATIONS, storage_class_of};
+use crate::storage_class::{DEFAULT_CLASS_ANNOTATIONS, effective_default, storage_class_of};
 
-/// The name of the class that is marked as default: of several the newest, then the first by name.
 fn default_class(snapshot: &dyn Snapshot, group: &str, resource: &str, marks: &[&str]) -> Option<Value> {
     let classes = snapshot.list(group, resource, "");
-    let defaults = classes.iter().filter(|class| marks.iter().any(|key| meta::annotation(class, key) == Some("true")));
-    let chosen = defaults.min_by_key(|class| (Reverse(meta::creation_timestamp(class)), meta::name(class)));
-    chosen.map(|class| meta::name(class).into())
+    effective_default(classes.iter().map(|class| &**class), marks).map(Value::from)
 }
 
 pub(super) fn default_storage_class(snapshot: &dyn Snapshot, request: &Request<'_>, claim: &mut Value) {

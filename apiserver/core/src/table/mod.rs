@@ -2,6 +2,7 @@
 
 mod cells;
 mod columns;
+mod default_class;
 mod detail;
 mod extension;
 mod pod;
@@ -17,6 +18,7 @@ use crate::conversion::Conversion;
 use crate::custom;
 
 pub use crate::age::{human_duration, since};
+pub use default_class::DefaultClass;
 
 /// One column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -14,6 +14,7 @@ use std::iter::once;
 use std::sync::Arc;
 use xebec_api::{GroupVersionKind, Status, codec, meta};
 use xebec_apiserver_core::request::{MediaType, Transform};
+use xebec_apiserver_core::table::DefaultClass;
 
 /// Bytes of protobuf items that are kept between measuring and sending them; the others are encoded twice.
 const KEPT_BYTES_MAX: usize = 1024 * 1024;
@@ -42,8 +43,8 @@ pub fn list(request: &ResourceRequest, listed: Listed) -> Result<Reply, Status> 
         }
     }
 
-    let form = form(request, metadata);
     let entries = listed.entries;
+    let form = form(request, metadata, &entries);
     let wanted = request.wanted;
     let served = Arc::clone(&request.served);
     let media = match (wanted.media, wanted.transform) {
@@ -83,7 +84,7 @@ fn not_acceptable() -> Status {
     Status::not_acceptable(&["application/json", "application/yaml"])
 }
 
-fn form(request: &ResourceRequest, metadata: Value) -> Form {
+fn form(request: &ResourceRequest, metadata: Value, entries: &[Arc<Entry>]) -> Form {
     let served = Arc::clone(&request.served);
     match request.wanted.transform {
         Transform::None => Form {
@@ -102,8 +103,14 @@ fn form(request: &ResourceRequest, metadata: Value) -> Form {
             let mut head = writer.table(&[], metadata, true);
             meta::remove(&mut head, &["rows"]);
             let query = request.query.clone();
+            let default =
+                DefaultClass::among(served.descriptor.printer(), entries.iter().map(|entry| served.read(entry)));
             let row = move |entry: &Entry| {
-                tables::writer(release, served.descriptor.printer(), version, &query).row(&served.read(entry))
+                let object = served.read(entry);
+                default.correct(
+                    &object,
+                    tables::writer(release, served.descriptor.printer(), version, &query).row(&object),
+                )
             };
             Form { head, items_key: "rows", item: Box::new(row) }
         }
