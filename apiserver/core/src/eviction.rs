@@ -90,14 +90,7 @@ fn spend(pod: &Value, budget: &Value, ctx: &RequestContext) -> Result<Value, Sta
     }
 
     if number("disruptionsAllowed") == 0 {
-        let failed = meta::list_at(budget, &["status", "conditions"])
-            .iter()
-            .find(|condition| meta::str_at(condition, &["reason"]) == "SyncFailed");
-        let message = failed.map_or(REFUSAL.to_owned(), |c| format!("{REFUSAL} {}", meta::str_at(c, &["message"])));
-        let desired = number("desiredHealthy");
-        let current = number("currentHealthy");
-        let why = format!("The disruption budget {name} needs {desired} healthy pods and has {current} currently");
-        return refuse(0, &message, why);
+        return refuse(0, REFUSAL, format!("The disruption budget {name} {}", why_exhausted(budget)));
     }
 
     let left = number("disruptionsAllowed") - 1;
@@ -110,6 +103,24 @@ fn spend(pod: &Value, budget: &Value, ctx: &RequestContext) -> Result<Value, Sta
         set_condition(&mut updated, condition);
     }
     Ok(updated)
+}
+
+/// Why a budget allows no disruption. After a failed sync, its counts mean nothing.
+fn why_exhausted(budget: &Value) -> String {
+    const BLOCKS: &str = "does not allow evicting pods currently";
+    let mut conditions = meta::list_at(budget, &["status", "conditions"]).iter();
+    let denial = conditions.find(|one| one["type"] == "DisruptionAllowed" && one["status"] == "False");
+    let [reason, message] = ["reason", "message"].map(|field| denial.map_or("", |one| meta::str_at(one, &[field])));
+    let [desired, current] =
+        ["desiredHealthy", "currentHealthy"].map(|field| meta::i64_at(budget, &["status", field]).unwrap_or(0));
+
+    if reason == "SyncFailed" && !message.is_empty() {
+        format!("{BLOCKS} because it failed sync: {message}")
+    } else if current <= desired || message.is_empty() {
+        format!("needs {desired} healthy pods and has {current} currently")
+    } else {
+        format!("{BLOCKS} ({reason}): {message}")
+    }
 }
 
 /// The pod that says why it goes.
@@ -151,6 +162,18 @@ mod tests {
         uncounted["metadata"]["generation"] = json!(2);
         assert_eq!(permit(&running, &[uncounted], &ctx).expect_err("not counted").code, 429);
         assert_eq!(permit(&running, &[budget(1, 2), budget(1, 2)], &ctx).expect_err("two budgets").code, 500);
+    }
+
+    #[test]
+    fn a_budget_that_failed_to_sync_says_so_in_place_of_its_counts() {
+        let mut failed = budget(0, 0);
+        failed["status"]["conditions"] =
+            json!([{"type": "DisruptionAllowed", "status": "False", "reason": "SyncFailed", "message": "no scale"}]);
+
+        let refused = permit(&pod("Running", "True"), &[failed], &test_context(User::default())).expect_err("blocked");
+
+        let cause = &refused.details.expect("details").causes[0];
+        assert!(cause.message.ends_with("because it failed sync: no scale"), "{}", cause.message);
     }
 
     #[test]
