@@ -26,7 +26,7 @@ pub struct AuditFlags {
     /// File to which audit events are appended, one JSON object per line; "-" for standard output.
     #[arg(long, requires = "audit_policy_file")]
     pub audit_log_path: Option<PathBuf>,
-    /// Size at which the audit log is rotated, in MiB; 0 means 100.
+    /// Size at which the audit log is rotated, in MiB; 0 never rotates it.
     #[arg(long, default_value_t = 100, requires = "audit_log_path")]
     pub audit_log_maxsize: u32,
     /// Number of rotated audit logs to keep; 0 keeps all.

@@ -11,6 +11,7 @@ pub(super) struct LogFile {
     path: PathBuf,
     /// `None` after a failure: the next write opens the file again.
     file: Option<File>,
+    /// 0: the file is never rotated.
     bytes_max: u64,
     retention: Retention,
     /// Compression takes seconds, for which requests must not wait.
@@ -28,7 +29,7 @@ impl LogFile {
     pub(super) fn append(&mut self, lines: &[u8], now: Timestamp) -> io::Result<()> {
         let mut file = self.file.take().map_or_else(|| open_private(&self.path), Ok)?;
         let mut length = file.metadata()?.len();
-        if length > 0 && length + lines.len() as u64 > self.bytes_max {
+        if self.bytes_max > 0 && length > 0 && length + lines.len() as u64 > self.bytes_max {
             self.rotate(now)?;
             file = open_private(&self.path)?;
             length = 0;
@@ -148,5 +149,18 @@ mod tests {
         assert_eq!(count_overdue(&path, defaults, at(2028)).unwrap(), 1);
 
         assert_eq!(rotate(Retention { age_days_max: 30, ..defaults }, &[2029]), [at(2029)]);
+    }
+
+    #[test]
+    fn a_log_of_size_zero_is_never_rotated() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("audit.log");
+        let mut log = LogFile::open(&path, 0, Retention::default()).unwrap();
+
+        for line in [b"1\n", b"2\n"] {
+            log.append(line, Timestamp::UNIX_EPOCH).unwrap();
+        }
+
+        assert_eq!(fs::read_to_string(&path).unwrap(), "1\n2\n");
     }
 }

@@ -27,8 +27,6 @@ use xebec_apiserver_core::audit::Policy;
 
 /// The log is written as soon as there is an event; what arrives meanwhile shares the next write.
 const LOG_BATCHING: Batching = Batching { queued_events_max: 10_000, batch_events_max: 400, wait_max: Duration::ZERO };
-/// What `--audit-log-maxsize=0` stands for, in MiB.
-const LOG_SIZE_DEFAULT_MIB: u32 = 100;
 /// Time for queued events to be written at shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -87,7 +85,6 @@ fn log_sink(path: &Path, flags: &AuditFlags) -> Result<Sink, Error> {
         return Ok(Sink::Stdout);
     }
 
-    let size_mib = if flags.audit_log_maxsize == 0 { LOG_SIZE_DEFAULT_MIB } else { flags.audit_log_maxsize };
-    let file = LogFile::open(path, u64::from(size_mib) << 20, Retention::of(flags));
+    let file = LogFile::open(path, u64::from(flags.audit_log_maxsize) << 20, Retention::of(flags));
     Ok(Sink::File(Arc::new(Mutex::new(file.map_err(|error| file_error(path, error.to_string()))?))))
 }
