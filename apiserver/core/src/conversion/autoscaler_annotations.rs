@@ -100,6 +100,11 @@ fn metric(metric: &Value, side: &str, to_v2: bool) -> Value {
         }
 
         if to_v2 && side == "target" {
+            // In v1 an object's `targetValue` cannot be absent, so upstream writes "0" beside an `averageValue`.
+            if kind == "object" && source["targetValue"] == "0" && !source["averageValue"].is_null() {
+                meta::remove(&mut converted, &["object", "target", "value"]);
+            }
+
             let types = [("averageUtilization", "Utilization"), ("averageValue", "AverageValue")];
             let found =
                 types.into_iter().find(|(field, _)| meta::get(&converted, &[kind.as_str(), side, field]).is_some());
@@ -107,4 +112,18 @@ fn metric(metric: &Value, side: &str, to_v2: bool) -> Value {
         }
     }
     converted
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_object_metric_with_an_average_gets_no_value_of_zero() {
+        let source = json!({"target": {"kind": "Service", "name": "s"}, "metricName": "m", "targetValue": "0", "averageValue": "5"});
+
+        let converted = convert("metrics", json!([{"type": "Object", "object": source}]), true);
+
+        assert_eq!(converted[0]["object"]["target"], json!({"type": "AverageValue", "averageValue": "5"}));
+    }
 }
