@@ -15,7 +15,7 @@ use crate::egress::Egress;
 use crate::encryption::{Encryption, KeyLayout};
 use crate::filters::Fairness;
 use crate::filters::traces::read_tracing_config;
-use crate::flags::Flags;
+use crate::flags::{EndpointReconciler, Flags};
 use crate::http::{BodyBudget, Metrics, serve};
 use crate::metrics_api::Summaries;
 use crate::nonresource::Pages;
@@ -183,7 +183,7 @@ fn spawn_controllers(app: &App, flags: &Flags, tasks: &mut JoinSet<()>) {
 
 /// Puts a server together from the bottom up. It is not bootstrapped yet.
 fn build(flags: &Flags, port: u16, stop: &CancellationToken, background: &CancellationToken) -> Result<Router, Error> {
-    let address = SocketAddr::new(flags.advertise_address.unwrap_or_else(|| default_address(flags.bind_address)), port);
+    let address = SocketAddr::new(advertised_address(flags)?, port);
     let objects = Arc::new(objects(flags, address, background)?);
     let egress = Egress::new(Arc::clone(&objects), kubelet_tls(flags)?, &flags.kubelet_preferred_address_types);
     let authenticator = Authenticator::new(&authenticator_config(flags), address, Arc::clone(&objects), &egress)?;
@@ -332,6 +332,26 @@ fn port_range(text: &str) -> Result<RangeInclusive<u16>, Error> {
     })
 }
 
+fn advertised_address(flags: &Flags) -> Result<IpAddr, Error> {
+    let stated = flags.advertise_address.filter(|address| !address.is_unspecified());
+    let address = stated.unwrap_or_else(|| default_address(flags.bind_address));
+
+    if matches!(flags.endpoint_reconciler_type, EndpointReconciler::Lease) && spoils_endpoints(address) {
+        let reason =
+            format!("{address} is link-local or multicast, and cannot be an endpoint of the kubernetes Service");
+        return Err(Error::Flag { flag: "advertise-address", reason });
+    }
+    Ok(address)
+}
+
+/// With one such master, none could publish the endpoints. A loopback address is only left out of them.
+fn spoils_endpoints(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(address) => address.is_link_local() || address.is_multicast(),
+        IpAddr::V6(address) => address.is_unicast_link_local() || address.is_multicast(),
+    }
+}
+
 /// The address of the default route where the server listens on all; nothing is sent to find it out.
 fn default_address(bind: IpAddr) -> IpAddr {
     if !bind.is_unspecified() {
@@ -344,4 +364,18 @@ fn default_address(bind: IpAddr) -> IpAddr {
         socket.local_addr().ok().map(|address| address.ip())
     };
     probe().filter(|ip| !ip.is_unspecified()).unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_that_no_endpoint_may_have_is_not_advertised() {
+        for (address, spoils) in
+            [("169.254.0.7", true), ("fe80::1", true), ("224.0.0.9", true), ("127.0.0.1", false), ("192.0.2.1", false)]
+        {
+            assert_eq!(spoils_endpoints(address.parse().unwrap()), spoils, "{address}");
+        }
+    }
 }
