@@ -122,8 +122,7 @@ impl Reflector {
                 Ok(()) if has_advanced || must_catch_up => continue,
                 Ok(()) => {}
                 Err(error) => {
-                    // An aggregated API may be down for days, and its APIService reports that.
-                    if matches!(self.source.format, Format::Metadata) {
+                    if is_routine(self.source.format, &error) {
                         tracing::debug!(kind, %error, "failed to list or watch; retrying");
                     } else {
                         tracing::warn!(kind, %error, "failed to list or watch; retrying");
@@ -221,6 +220,12 @@ impl Reflector {
         tokio::task::coop::consume_budget().await;
         Ok(())
     }
+}
+
+/// Whether a failure needs no warning. An aggregated API may be down for days, and its APIService reports that. A resourceVersion
+/// expires whenever a watch has been away for long.
+fn is_routine(format: Format, error: &Error) -> bool {
+    matches!(format, Format::Metadata) || matches!(error, Error::Status { code: 410, .. })
 }
 
 #[cfg(test)]

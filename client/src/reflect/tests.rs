@@ -127,3 +127,11 @@ async fn a_cache_lists_again_if_the_store_went_back() {
 
     assert_eq!(names_after_catching_up(&cache).await, ["restored"]);
 }
+
+#[test]
+fn an_expired_resource_version_is_no_cause_for_a_warning() {
+    let is_routine =
+        |code| super::is_routine(super::Format::Json, &super::Error::Status { code, message: String::new() });
+
+    assert_eq!([410, 503].map(is_routine), [true, false]);
+}
