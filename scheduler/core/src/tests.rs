@@ -479,7 +479,8 @@ fn a_resizing_pod_occupies_what_it_holds_or_can_get() {
 
 #[test]
 fn a_resize_between_containers_occupies_no_more() {
-    let containers = |x: &str, y: &str| json!([{"name": "x", "resources": {"requests": {"cpu": x}}}, {"name": "y", "resources": {"requests": {"cpu": y}}}]);
+    let container = |name: &str, cpu: &str| json!({"name": name, "resources": {"requests": {"cpu": cpu}}});
+    let containers = |x: &str, y: &str| json!([container("x", x), container("y", y)]);
     let status = json!({"containerStatuses": containers("900m", "100m")});
 
     let pod = pod("p", json!({"spec": {"containers": containers("100m", "900m")}, "status": status}));

@@ -107,10 +107,8 @@ fn form(request: &ResourceRequest, metadata: Value, entries: &[Arc<Entry>]) -> F
                 DefaultClass::among(served.descriptor.printer(), entries.iter().map(|entry| served.read(entry)));
             let row = move |entry: &Entry| {
                 let object = served.read(entry);
-                default.correct(
-                    &object,
-                    tables::writer(release, served.descriptor.printer(), version, &query).row(&object),
-                )
+                let row = tables::writer(release, served.descriptor.printer(), version, &query).row(&object);
+                default.correct(&object, row)
             };
             Form { head, items_key: "rows", item: Box::new(row) }
         }
