@@ -85,7 +85,7 @@ async fn refused_node(server: &ApiServer) -> Result<Option<String>> {
 async fn kubernetes(server: &ApiServer) -> Result<Kubernetes> {
     Ok(match server.get(KUBERNETES_PATH).await?["version"].as_str() {
         Some(version) => Kubernetes::OfCluster(version.to_owned()),
-        None => Kubernetes::Fixed(Release::OLDEST.to_string()),
+        None => Kubernetes::Fixed(Release::UNRECORDED.to_string()),
     })
 }
 
