@@ -1,4 +1,4 @@
-//! What a comparison allows. `docs/kubernetes-compatibility.md` has the reason for each.
+//! What a comparison allows. `docs/kubernetes-compatibility.md` or `docs/minor-differences.md` has the reason for each.
 
 use serde_json::Value;
 use xebec_api::meta;

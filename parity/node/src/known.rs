@@ -1,4 +1,4 @@
-//! The differences that `docs/kubernetes-compatibility.md` explains.
+//! The differences that `docs/kubernetes-compatibility.md` and `docs/minor-differences.md` explain.
 
 use serde_json::Value;
 
@@ -12,7 +12,7 @@ pub(crate) const ENDED_RESOURCES: &str = "status.resources.ended";
 pub(crate) const PARTIAL_LIMITS: &str = "status.resources.partialLimits";
 
 struct Known {
-    /// How its row on the page begins.
+    /// How its row on one of those pages begins.
     row: &'static str,
     /// Of the path, our value and the stock one. An absent value is empty.
     matches: fn(&str, &str, &str) -> bool,
@@ -187,9 +187,10 @@ mod tests {
 
     #[test]
     fn the_compatibility_page_has_each_known_difference() {
-        let page = include_str!("../../../docs/kubernetes-compatibility.md");
+        let important = include_str!("../../../docs/kubernetes-compatibility.md");
+        let minor = include_str!("../../../docs/minor-differences.md");
         for row in KNOWN.iter().map(|known| known.row).chain([NEW_SANDBOX]) {
-            assert!(page.contains(&format!("| {row}")), "{row}");
+            assert!([important, minor].iter().any(|page| page.contains(&format!("| {row}"))), "{row}");
         }
     }
 }
