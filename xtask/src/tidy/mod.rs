@@ -14,6 +14,7 @@ mod setting_classes;
 mod sizes;
 mod sources;
 mod tokens;
+mod upstream_fixes;
 
 use anyhow::{Result, bail};
 
@@ -36,6 +37,7 @@ pub fn run(quick: bool) -> Result<()> {
     violations.extend(field_names::check()?);
     violations.extend(missing_gates::check()?);
     violations.extend(setting_classes::check()?);
+    violations.extend(upstream_fixes::check()?);
     if !quick {
         violations.extend(advisories::check());
         violations.extend(go::check()?);
