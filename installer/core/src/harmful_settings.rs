@@ -36,6 +36,8 @@ const FIXED_OF_APISERVER: [(&str, &str, &str); 2] = [
 
 /// Below these, the cluster passes its trial, and fails at the first large object, burst or busy moment.
 const REQUEST_BYTES_MIN: f64 = 1_048_576.0;
+/// The default. A Service takes an operation for each address and port, and one for each quota.
+const TRANSACTION_OPERATIONS_MIN: f64 = 128.0;
 const QUERIES_PER_SECOND_MIN: f64 = 1.0;
 const TIMEOUT_MIN: Duration = Duration::from_secs(5);
 /// Heartbeats come every 10 s.
@@ -70,6 +72,7 @@ pub fn check(before: Flags<'_>, after: Flags<'_>, cluster: Cluster) -> Result<()
     check_issuers(before.apiserver, after.apiserver)?;
     check_audiences(before.apiserver, after.apiserver)?;
     check_authorizers(before.apiserver, after.apiserver, cluster)?;
+    check_credentials(before.apiserver, after.apiserver)?;
     check_election(before.scheduler, after.scheduler, cluster)?;
     check_election(before.controllers, after.controllers, cluster)?;
     check_selection(before.controllers, after.controllers)?;
@@ -164,6 +167,7 @@ fn check_node_ranges(before: &[String], after: &[String], cluster: Cluster) -> R
 fn check_minimums(before: Flags<'_>, after: Flags<'_>) -> Result<(), Refusal> {
     let numbers = [
         (before.store, after.store, "max-request-bytes", REQUEST_BYTES_MIN, "large objects could not be written"),
+        (before.store, after.store, "max-txn-ops", TRANSACTION_OPERATIONS_MIN, "some Services could not be created"),
         (before.scheduler, after.scheduler, "kube-api-qps", QUERIES_PER_SECOND_MIN, "pods would wait for minutes"),
         (before.controllers, after.controllers, "kube-api-qps", QUERIES_PER_SECOND_MIN, "rollouts would stall"),
     ];
@@ -276,6 +280,24 @@ fn check_authorizers(before: &[String], after: &[String], cluster: Cluster) -> R
     Ok(())
 }
 
+/// Only the next machine that joins, or the next pod that calls the API, would show these.
+fn check_credentials(before: &[String], after: &[String]) -> Result<(), Refusal> {
+    if changed(before, after, "enable-bootstrap-token-auth") == Some("false") {
+        let remedy = "delete the tokens instead, with `xebec token delete`";
+        return Err(Refusal::new("without enable-bootstrap-token-auth, no machine could join", remedy));
+    }
+
+    let [was_off, is_off] =
+        [before, after].map(|entries| values(entries, "disable-admission-plugins", "").contains(&"ServiceAccount"));
+    if is_off && !was_off {
+        return Err(Refusal::new(
+            "without the admission plugin ServiceAccount, new pods would get no token",
+            "set automountServiceAccountToken: false where pods should have none",
+        ));
+    }
+    Ok(())
+}
+
 fn check_quota(before: &[String], after: &[String], cluster: Cluster) -> Result<(), Refusal> {
     let [before, after] = [before, after].map(|entries| args::value(entries, QUOTA_FLAG)?.parse::<u64>().ok());
     // 0 stands for the default.
@@ -316,9 +338,13 @@ mod tests {
 
     #[test]
     fn a_value_in_the_wrong_unit_is_refused_unless_it_is_already_there() {
-        for low in
-            ["max-request-bytes=1536", "kube-api-qps=0.01", "request-timeout=60ms", "node-monitor-grace-period=6s"]
-        {
+        for low in [
+            "max-request-bytes=1536",
+            "max-txn-ops=3",
+            "kube-api-qps=0.01",
+            "request-timeout=60ms",
+            "node-monitor-grace-period=6s",
+        ] {
             assert_refused(change("", low, CLUSTER), "set it to at least");
             change(low, low, CLUSTER).unwrap();
             change(low, "", CLUSTER).unwrap();
@@ -331,6 +357,17 @@ mod tests {
         assert_refused(change("", "controllers=tokencleaner", CLUSTER), "begin the list");
         change("", "controllers=*,-ttl controllers=tokencleaner", CLUSTER).unwrap();
         change("controllers=a", "controllers=a,b", CLUSTER).unwrap();
+    }
+
+    #[test]
+    fn new_machines_and_pods_keep_getting_credentials() {
+        for (edit, effect) in [
+            ("enable-bootstrap-token-auth=false", "no machine could join"),
+            ("disable-admission-plugins=Other,ServiceAccount", "no token"),
+        ] {
+            assert_refused(change("", edit, CLUSTER), effect);
+            change(edit, edit, CLUSTER).and(change(edit, "", CLUSTER)).unwrap();
+        }
     }
 
     #[test]

@@ -23,6 +23,7 @@ mod names;
 pub mod neighbor;
 pub mod node_health;
 pub mod node_upgrade;
+pub mod own_keys;
 pub mod plan;
 pub mod plans;
 pub mod redaction;

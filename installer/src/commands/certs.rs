@@ -1,6 +1,6 @@
 //! `xebec certs`: certificates' ends, and rotation without an outage (ADR 50).
 
-use std::{net::SocketAddr, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
@@ -11,8 +11,12 @@ use kube::{
     api::{ListParams, PostParams},
 };
 use serde_json::{Value, json};
+use xebec_api::typed::enums::{ConditionStatus, NodeConditionType};
 use xebec_installer_core::{
+    args,
     encryption::{covers_secrets, readable_prefixes},
+    health::{Severity, WORSE_MAX},
+    own_keys,
     plan::Refusal,
     plans::rotate::{self, Kinds, Observation, Step, Unfinished},
     report::Report,
@@ -25,7 +29,7 @@ use super::{
     revoke, status,
 };
 use crate::{
-    health::Guard,
+    health::{self, Guard},
     machine::{
         Machine, encryption,
         keys::{Keys, Rotation, SharedKeys, active_ca},
@@ -123,25 +127,42 @@ async fn rotate(machine: &Machine, wanted: Kinds, flags: PlanFlags, check_args: 
     let mut rotating = Rotating::begin(machine, wanted).await?;
 
     let authorities = machine.certificates()?.summaries()?.into_iter().filter(|(file, _)| file.ends_with("ca.crt"));
-    let external = authorities.map(|(_, ca)| ca).filter(|ca| rotate::is_external_ca(&ca.subject, &ca.issuer));
+    let authorities: Vec<_> = authorities.map(|(_, ca)| ca).collect();
+    let external = authorities.iter().filter(|ca| rotate::is_external_ca(&ca.subject, &ca.issuer));
     let own_encryption = encryption::own_config(machine).map(read_document).transpose()?;
     let seen = Observation {
         survey,
         reports,
         unfinished: rotating.keys.shared.rotation.as_ref().map(unfinished),
-        external_cas: external.map(|ca| ca.subject).collect(),
+        external_cas: external.map(|ca| ca.subject.clone()).collect(),
         has_own_encryption: own_encryption.as_ref().is_some_and(covers_secrets),
     };
 
     let mut plan = rotate::plan(&seen, wanted, flags.force)?;
-    if wanted.service_account && seen.unfinished.is_none() && may_use_the_key_before_last(machine).await? {
-        let reason = "the ServiceAccount key was rotated less than a day ago, and tokens of the key before it would be rejected at once";
-        plan.require(Err(Refusal::new(reason, "wait until the pods and other clients have new tokens")), flags.force)?;
+    let is_resumed = seen.unfinished.is_some();
+    if wanted.ca && !is_resumed {
+        plan.require(own_keys::require_none_of_cas(&files_of(machine, &authorities)?), flags.force)?;
+    }
+    if wanted.service_account && !is_resumed {
+        let apiserver = &machine.config.args.apiserver;
+        plan.require(own_keys::require_installers_token_key(apiserver, &machine.cert_dir()), flags.force)?;
+
+        if may_use_the_key_before_last(machine).await? {
+            let reason = "the ServiceAccount key was rotated less than a day ago, and tokens of the key before it would be rejected at once";
+            let refusal = Refusal::new(reason, "wait until the pods and other clients have new tokens");
+            plan.require(Err(refusal), flags.force)?;
+        }
     }
 
     let mut guard = Guard::new(machine, WAY_BACK);
     carry_out(plan, flags.dry_run, async |step| match step {
         Step::AwaitMasters | Step::AwaitNodes => rotating.perform(step).await,
+        // An earlier run may have stopped for harm that it did itself, which no comparison of this run would show.
+        Step::Retire if is_resumed && !flags.force => {
+            let healthy = retry(WORSE_MAX, async || check_health(machine).await).await;
+            healthy.context("the old keys are kept; repair this and run `xebec certs rotate` again, or add --force")?;
+            guard.step_of_masters(rotating.perform(step)).await
+        }
         step => guard.step_of_masters(rotating.perform(step)).await,
     })
     .await?;
@@ -149,6 +170,25 @@ async fn rotate(machine: &Machine, wanted: Kinds, flags: PlanFlags, check_args: 
         outln!("rotated; copy {} again, and take a backup", machine.kubeconfig().display());
     }
     Ok(())
+}
+
+/// The files that the masters' flags name, beside the installer's, with a certificate that one of `authorities` has issued. A
+/// self-signed CA is its own issuer.
+fn files_of(machine: &Machine, authorities: &[CertificateSummary]) -> Result<Vec<String>> {
+    let own = machine.certificates()?.summaries()?;
+    let is_installers = |path: &PathBuf| own.iter().any(|(file, _)| machine.cert_dir().join(file) == *path);
+    let is_issued = |path: &PathBuf| {
+        // Most such files hold no certificate.
+        let certificates = xebec_pki::read_certificates(path).unwrap_or_default();
+        let mut summaries = certificates.iter().filter_map(|der| CertificateSummary::from_der(der).ok());
+        summaries.any(|found| authorities.iter().any(|ca| ca.subject == found.issuer))
+    };
+
+    let flags = &machine.config.args;
+    let components = [&flags.store, &flags.apiserver, &flags.scheduler, &flags.controllers, &flags.cloud_controller];
+    let named: BTreeSet<_> = components.into_iter().flatten().flat_map(|entry| args::files(entry)).collect();
+    let stale = named.iter().filter(|path| !is_installers(path) && is_issued(path));
+    Ok(stale.map(|path| path.display().to_string()).collect())
 }
 
 /// Whether there may be pods with tokens that the next rotation of the ServiceAccount key makes invalid.
@@ -219,7 +259,7 @@ impl<'a> Rotating<'a> {
                 .context("the old key is kept; remove the cause, and run `xebec certs rotate` again")?,
             Step::AwaitNodes => retry(STEP_MAX, async || check_nodes(self.machine).await)
                 .await
-                .context("start or delete that Node, and run `xebec certs rotate` again")?,
+                .context("repair or delete that Node, and run `xebec certs rotate` again")?,
             Step::Retire => self.publish(Some(Phase::Retire)).await?,
         }
         self.wait_for_masters(STEP_MAX).await.context("see `xebec status`, and run `xebec certs rotate` again")
@@ -312,12 +352,22 @@ async fn rewrite(client: &kube::Client, path: &str) -> Result<()> {
     }
 }
 
-/// Succeeds if every kubelet serves a certificate of the new CA. A node renews its client certificate first.
+async fn check_health(machine: &Machine) -> Result<()> {
+    let health = health::examine(machine).await;
+    let failures = health.messages(Severity::Failure);
+    ensure!(failures.is_empty(), "{}", failures.join(" "));
+    Ok(())
+}
+
+/// Succeeds if every Node reports, and its kubelet serves a certificate of the new CA. A node renews its client certificate first.
 async fn check_nodes(machine: &Machine) -> Result<()> {
     let ca = active_ca(machine)?;
     for node in Api::<Node>::all(machine.client().await?).list(&ListParams::default()).await? {
         let name = node.name_any();
         let status = node.status.unwrap_or_default();
+        let ready = status.conditions.iter().flatten().find(|condition| NodeConditionType::Ready.is(&condition.type_));
+        ensure!(ready.is_none_or(|ready| !ConditionStatus::Unknown.is(&ready.status)), "Node {name} does not report");
+
         let address = status.addresses.iter().flatten().find(|address| address.type_ == "InternalIP");
         let port =
             status.daemon_endpoints.and_then(|endpoints| endpoints.kubelet_endpoint).map(|endpoint| endpoint.port);

@@ -6,6 +6,8 @@ use std::{net::Ipv4Addr, time::Duration};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
+use tokio::net::TcpStream;
+use tokio_rustls::{TlsConnector, rustls::pki_types::ServerName};
 use xebec_installer_core::{
     args,
     health::{Check, Finding, Health},
@@ -14,7 +16,7 @@ use xebec_installer_core::{
 use super::{api_server::ApiServer, examine, signing};
 use crate::{
     error_text::one_line,
-    machine::Machine,
+    machine::{API_PORT, Machine},
     wait::{retry, within},
 };
 
@@ -23,6 +25,8 @@ const REPLICA_SETS_PATH: &str = "/apis/apps/v1/namespaces/kube-system/replicaset
 const NODES_PATH: &str = "/api/v1/nodes?limit=20";
 const PODS_PATH: &str = "/api/v1/namespaces/kube-system/pods";
 const ROOT_CA_PATH: &str = "/api/v1/namespaces/kube-system/configmaps/kube-root-ca.crt";
+const SERVICE_PATH: &str = "/api/v1/namespaces/default/services/kubernetes";
+const SERVICE_NAME: &str = "kubernetes.default.svc";
 const ENDPOINTS_PATH: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
 /// On the test's pod, with a random value. No node has it, so nothing runs.
 const LABEL: &str = "xebec.io/smoke-test";
@@ -51,7 +55,7 @@ async fn failures(machine: &Machine) -> Vec<Finding> {
         within(STEP_MAX, async { check_steady(&server.get(NODES_PATH).await?, Timestamp::now()) }),
         within(STEP_MAX, call_kubelet(machine, server)),
         within(STEP_MAX, check_endpoint(machine, server)),
-        within(STEP_MAX, check_root_ca(machine, server)),
+        within(STEP_MAX, verify_as_pod(server)),
     );
 
     let steps = [
@@ -186,22 +190,20 @@ async fn check_endpoint(machine: &Machine, server: &ApiServer) -> Result<()> {
     machine.get(address, "/livez/ping").await.with_context(|| format!("at {address}")).map(drop)
 }
 
-/// With a serving certificate of the operator's own, the bundle may rightly lack the cluster's CA.
-async fn check_root_ca(machine: &Machine, server: &ApiServer) -> Result<()> {
-    if args::value(&machine.config.args.apiserver, "tls-cert-file").is_some() {
-        return Ok(());
+/// A pod trusts the published bundle, and calls the Service by its address or by its name, for which the server may have another
+/// certificate.
+async fn verify_as_pod(server: &ApiServer) -> Result<()> {
+    let (published, service) = tokio::try_join!(server.get(ROOT_CA_PATH), server.get(SERVICE_PATH))?;
+    let bundle = published["data"]["ca.crt"].as_str().context("there is no ConfigMap kube-root-ca.crt")?;
+    let address = service["spec"]["clusterIP"].as_str().context("there is no Service kubernetes")?;
+
+    let connector = TlsConnector::from(xebec_pki::client_config_from_pem(bundle, Vec::new())?);
+    for name in [address, SERVICE_NAME] {
+        let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, API_PORT)).await?;
+        let verified = connector.connect(ServerName::try_from(name.to_owned())?, stream).await;
+        verified.with_context(|| format!("as {name}, with the CAs in kube-root-ca.crt"))?;
     }
-
-    let own = std::fs::read_to_string(machine.cert_dir().join("ca.crt"))?;
-    let published = server.get(ROOT_CA_PATH).await?;
-    let bundle = published["data"]["ca.crt"].as_str().unwrap_or_default();
-    ensure!(shares_certificate(&own, bundle), "the ConfigMap kube-root-ca.crt lacks the cluster's CA");
     Ok(())
-}
-
-fn shares_certificate(own_pem: &str, bundle_pem: &str) -> bool {
-    let [own, bundle] = [own_pem, bundle_pem].map(|pem| pem.split_whitespace().collect::<String>());
-    own.split_inclusive("-----ENDCERTIFICATE-----").any(|certificate| bundle.contains(certificate))
 }
 
 #[cfg(test)]
@@ -228,13 +230,5 @@ mod tests {
 
         assert!(!is_steady(&[node(0, 995), node(0, 990), node(0, 0)]));
         assert!(is_steady(&[node(0, 995), node(0, 0)]) && is_steady(&[node(980, 995)]) && is_steady(&[]));
-    }
-
-    #[test]
-    fn a_bundle_needs_one_of_the_clusters_authorities() {
-        let pem = |body| format!("-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n");
-
-        assert!(shares_certificate(&(pem("old") + &pem("new")), &(pem("other") + &pem("new")).replace('\n', "\r\n")));
-        assert!(!shares_certificate(&pem("old"), &pem("other")));
     }
 }

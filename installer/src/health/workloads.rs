@@ -20,6 +20,7 @@ const DEPLOYMENTS_PATH: &str = "/apis/apps/v1/deployments?limit=200";
 const POLICIES_PATH: &str = "/apis/networking.k8s.io/v1/networkpolicies?limit=500";
 const QUOTAS_PATH: &str = "/api/v1/resourcequotas?limit=2000";
 const POLICY_BINDINGS_PATH: &str = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicybindings?limit=500";
+const MUTATING_BINDINGS_PATH: &str = "/apis/admissionregistration.k8s.io/v1/mutatingadmissionpolicybindings?limit=1";
 const FAILED_CREATIONS_PATH: &str = "/api/v1/events?limit=500&fieldSelector=reason%3DFailedCreate";
 const SECURED_NAMESPACES_PATH: &str =
     "/api/v1/namespaces?limit=2000&labelSelector=pod-security.kubernetes.io/enforce+in+(baseline,restricted)";
@@ -102,6 +103,7 @@ async fn unresolved_policy(machine: &Machine, server: &ApiServer) -> Result<Opti
 pub(super) struct Admission {
     quotas: Value,
     policy_bindings: Value,
+    mutating_bindings: Value,
     webhooks: Vec<String>,
     secured_namespaces: Value,
     limit_ranges: Value,
@@ -110,16 +112,24 @@ pub(super) struct Admission {
 
 impl Admission {
     pub(super) async fn read(server: &ApiServer) -> Result<Self> {
-        let (quotas, policy_bindings, webhooks, secured_namespaces, limit_ranges) = tokio::try_join!(
+        let (quotas, policy_bindings, mutating_bindings, webhooks, secured_namespaces, limit_ranges) = tokio::try_join!(
             server.get_metadata(QUOTAS_PATH),
             server.get(POLICY_BINDINGS_PATH),
+            server.get_metadata(MUTATING_BINDINGS_PATH),
             extensions::webhooks(server),
             server.get_metadata(SECURED_NAMESPACES_PATH),
             server.get_metadata(LIMIT_RANGES_PATH),
         )?;
         let webhooks = webhooks.into_iter().map(|webhook| webhook.name).collect();
-        let mut admission =
-            Self { quotas, policy_bindings, webhooks, secured_namespaces, limit_ranges, of_pods: Vec::new() };
+        let mut admission = Self {
+            quotas,
+            policy_bindings,
+            mutating_bindings,
+            webhooks,
+            secured_namespaces,
+            limit_ranges,
+            of_pods: Vec::new(),
+        };
 
         // A list of Events makes the API server cache them all.
         if !admission.deniers().is_empty() {
@@ -129,9 +139,9 @@ impl Admission {
     }
 
     fn deniers(&self) -> Deniers<'_> {
-        let Self { quotas, policy_bindings, secured_namespaces, limit_ranges, .. } = self;
+        let Self { quotas, policy_bindings, mutating_bindings, secured_namespaces, limit_ranges, .. } = self;
         let webhooks = self.webhooks.iter().map(String::as_str).collect();
-        Deniers { quotas, policy_bindings, webhooks, secured_namespaces, limit_ranges }
+        Deniers { quotas, policy_bindings, mutating_bindings, webhooks, secured_namespaces, limit_ranges }
     }
 
     pub(super) fn findings(&self, servers: &Servers) -> Vec<Finding> {

@@ -30,11 +30,22 @@ pub struct Denial {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Denier {
-    Quota { namespace: String, name: String },
+    Quota {
+        namespace: String,
+        name: String,
+    },
     Webhook(String),
     Policy(String),
-    PodSecurity { namespace: String },
-    LimitRange { namespace: String },
+    PodSecurity {
+        namespace: String,
+    },
+    LimitRange {
+        namespace: String,
+    },
+    /// The pod is invalid, although its template was not. Nothing says which mutation has done that.
+    Mutation {
+        namespace: String,
+    },
 }
 
 /// What can deny pods, as far as it still exists.
@@ -43,6 +54,8 @@ pub struct Deniers<'a> {
     pub quotas: &'a Value,
     /// A list of ValidatingAdmissionPolicyBindings.
     pub policy_bindings: &'a Value,
+    /// A list of MutatingAdmissionPolicyBindings.
+    pub mutating_bindings: &'a Value,
     pub webhooks: Vec<&'a str>,
     /// A list of the namespaces that enforce a Pod Security Standard.
     pub secured_namespaces: &'a Value,
@@ -52,7 +65,8 @@ pub struct Deniers<'a> {
 
 impl Deniers<'_> {
     pub fn is_empty(&self) -> bool {
-        let lists = [self.quotas, self.policy_bindings, self.secured_namespaces, self.limit_ranges];
+        let lists =
+            [self.quotas, self.policy_bindings, self.mutating_bindings, self.secured_namespaces, self.limit_ranges];
         self.webhooks.is_empty() && lists.into_iter().flat_map(items).next().is_none()
     }
 
@@ -67,6 +81,11 @@ impl Deniers<'_> {
             }
             Denier::LimitRange { namespace } => {
                 items(self.limit_ranges).any(|range| range["metadata"]["namespace"] == *namespace)
+            }
+            Denier::Mutation { namespace } => {
+                !self.webhooks.is_empty()
+                    || items(self.mutating_bindings).next().is_some()
+                    || self.contains(&Denier::LimitRange { namespace: namespace.clone() })
             }
         }
     }
@@ -95,7 +114,7 @@ pub fn of_deployments(deployments: &Value, now: Timestamp) -> Option<Finding> {
     let (deployment, since) = longest_waiting(items(deployments).filter(is_unseen), now)?;
 
     let message = format!(
-        "The controllers have not acted on the Deployment {deployment} since {since:.0}: check its Events and args.controllers, and run \
+        "The controllers have not acted on the Deployment {deployment} since {since:.0}: check its Events, args.controllers and the FlowSchemas, and run \
          `journalctl -u xebec-master` on the master that leads them."
     );
     let needs = vec![format!("replicasets in {}", deployment.split('/').next().unwrap_or_default())];
@@ -166,7 +185,7 @@ impl Denier {
         let between = |start: &str, end: &str| Some(message.split_once(start)?.1.split_once(end)?.0.to_owned());
         let namespace = namespace.to_owned();
 
-        Some(if let Some(webhook) = between("admission webhook \"", "\" denied") {
+        Some(if let Some(webhook) = between("admission webhook \"", "\"") {
             Self::Webhook(webhook)
         } else if let Some(policy) = between("ValidatingAdmissionPolicy '", "'") {
             Self::Policy(policy)
@@ -174,6 +193,8 @@ impl Denier {
             Self::PodSecurity { namespace }
         } else if [" usage per ", " limit to request ratio per "].iter().any(|words| message.contains(words)) {
             Self::LimitRange { namespace }
+        } else if message.contains(" is invalid: ") {
+            Self::Mutation { namespace }
         } else {
             Self::Quota {
                 namespace,
@@ -194,6 +215,7 @@ impl Denier {
             Self::LimitRange { namespace } => {
                 (Check::Quotas, namespace.clone(), format!("A LimitRange in {namespace}"))
             }
+            Self::Mutation { namespace } => (Check::Webhooks, namespace.clone(), "Validation".to_owned()),
         }
     }
 }
@@ -276,6 +298,11 @@ pub fn of_denials(denials: &[Denial]) -> Vec<Finding> {
                 )
             }
             Denier::LimitRange { namespace } => format!(": run `kubectl -n {namespace} describe limitrange`"),
+            Denier::Mutation { namespace } => {
+                format!(
+                    ", which a mutating webhook or policy, or the defaults of a LimitRange in {namespace}, may have changed: for the field, {events}"
+                )
+            }
         };
 
         let (check, subject, name) = denier.describe();
@@ -318,6 +345,7 @@ mod tests {
         let deniers = Deniers {
             quotas: &quotas,
             policy_bindings,
+            mutating_bindings: &Value::Null,
             webhooks: vec!["policy.example.com"],
             secured_namespaces: &json!({"items": [{"metadata": {"name": "shop"}}]}),
             limit_ranges: &quotas,
@@ -371,6 +399,18 @@ mod tests {
                 "The quota shop/q denies the pods of ReplicaSet shop/a, ReplicaSet shop/b"
             ]
         );
+    }
+
+    #[test]
+    fn a_mutation_that_fails_or_leaves_a_pod_invalid_is_named() {
+        let failed =
+            "Internal error occurred: admission webhook \"policy.example.com\" returned a patch that does not apply";
+        let invalid = "Pod \"b\" is invalid: spec.containers[1].volumeMounts[0].name: Not found";
+
+        let found = denied(json!([event("a", 5, failed), event("b", 5, invalid)]));
+
+        assert_eq!(found[0], "The webhook policy.example.com denies the pods of ReplicaSet shop/a");
+        assert!(found[1].starts_with("Validation denies the pods of ReplicaSet shop/b, which a mutating"), "{found:?}");
     }
 
     #[test]
@@ -434,6 +474,7 @@ mod tests {
             let deniers = Deniers {
                 quotas: &quotas,
                 policy_bindings: none,
+                mutating_bindings: none,
                 webhooks,
                 secured_namespaces: none,
                 limit_ranges: none,
