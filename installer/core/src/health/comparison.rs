@@ -74,6 +74,24 @@ mod tests {
         Health::new(findings.into(), [].into())
     }
 
+    #[test]
+    fn a_namespace_stops_a_step_only_if_that_may_have_held_up_its_deletion() {
+        let at = |second| jiff::Timestamp::from_second(second).unwrap();
+        let before = Health { taken: Some(at(100)), ..health([]) };
+        let passes = |obstacle: &str, since| {
+            let condition = serde_json::json!({"type": obstacle, "status": "True", "lastTransitionTime": at(since)});
+            let list =
+                serde_json::json!({"items": [{"metadata": {"name": "t"}, "status": {"conditions": [condition]}}]});
+            let after = health(crate::health::namespaces::findings(&list, at(200)));
+
+            assert_eq!(after.findings.len(), 1);
+            Comparison { before: &before, excused: &[] }.judge(&after, WORSE_MAX) == Verdict::Pass
+        };
+
+        assert!(passes("NamespaceDeletionDiscoveryFailure", 90) && !passes("NamespaceDeletionDiscoveryFailure", 110));
+        assert!(passes("NamespaceFinalizersRemaining", 110));
+    }
+
     fn silent(node: &str) -> Finding {
         Finding::warning(Nodes, "silent").of(node)
     }

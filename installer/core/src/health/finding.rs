@@ -36,7 +36,7 @@ pub struct Finding {
     /// Whether the subject rejects writes of Leases, without which no node or leader seems to work.
     #[serde(skip)]
     pub(crate) blocks_leases: bool,
-    /// Whether the subject is a policy or a quota that does what its author has written. No change of the masters causes that.
+    /// Whether the subject is a policy, a quota or a finalizer that does what its author has written. No change of the masters causes that.
     #[serde(skip)]
     pub(crate) is_denial: bool,
     /// What it denies, as `RESOURCE in NAMESPACE`.
@@ -76,6 +76,11 @@ impl Finding {
 
     pub fn since(self, since: Option<Timestamp>) -> Self {
         Self { since, ..self }
+    }
+
+    /// As [`Self::since`], for evidence that becomes a finding only after a while. A step that began later has not caused it.
+    pub(super) fn lasting_since(self, since: Timestamp) -> Self {
+        Self { first_seen: Some(since), ..self.since(Some(since)) }
     }
 
     /// Itself, and then its consequences.

@@ -10,12 +10,13 @@ use super::{
 };
 use crate::extensions::items;
 
+const FINALIZERS_REMAINING: &str = "NamespaceFinalizersRemaining";
 /// The conditions that do not pass by themselves, and what helps. Content alone may be pods in their grace period.
 const OBSTACLES: [(&str, &str); 3] = [
     ("NamespaceDeletionDiscoveryFailure", "repair those APIs"),
     ("NamespaceDeletionContentFailure", "remove what refuses the deletion"),
     (
-        "NamespaceFinalizersRemaining",
+        FINALIZERS_REMAINING,
         "start the controller of that finalizer. If it is gone for good, remove the finalizer from its objects, which skips its cleanup",
     ),
 ];
@@ -28,16 +29,16 @@ pub fn findings(namespaces: &Value, now: Timestamp) -> Vec<Finding> {
 }
 
 fn finding(namespace: &Value, now: Timestamp) -> Option<Finding> {
-    let (obstacle, since, remedy) = OBSTACLES.into_iter().find_map(|(kind, remedy)| {
+    let (kind, obstacle, since, remedy) = OBSTACLES.into_iter().find_map(|(kind, remedy)| {
         let obstacle = condition(namespace, kind, "True")?;
-        Some((text(&obstacle["message"]), lasting(obstacle, now)?, remedy))
+        Some((kind, text(&obstacle["message"]), lasting(obstacle, now)?, remedy))
     })?;
 
     let name = text(&namespace["metadata"]["name"]);
     let message =
         format!("The deletion of the namespace {name} is stuck since {since:.0} ({}): {remedy}.", printable(obstacle));
-    let finding = Finding::warning(Check::Namespaces, message).of(name).since(Some(since));
-    Some(Finding { needs: api_services(obstacle), ..finding })
+    let finding = Finding::warning(Check::Namespaces, message).of(name).lasting_since(since);
+    Some(Finding { needs: api_services(obstacle), is_denial: kind == FINALIZERS_REMAINING, ..finding })
 }
 
 /// The APIServices that a message names as `GROUP/VERSION:`.

@@ -90,7 +90,7 @@ pub fn of_api_servers(agents: &BTreeMap<String, Agent>, masters: &BTreeMap<IpAdd
             listed(failures.iter().map(|(node, _)| *node)),
             printable(&first.error),
         );
-        Some(Finding::warning(Check::NodeAccess, message).of(master).since(Some(first.since)))
+        Some(Finding::warning(Check::NodeAccess, message).of(master).lasting_since(first.since))
     };
     masters.iter().filter_map(finding).collect()
 }
@@ -125,7 +125,7 @@ fn of_own_part(node: &str, Failure { part, since, error }: &Failure) -> Option<F
     };
 
     let message = format!("The node {node} {what} since {since:.0} ({}): {remedy}.", printable(error));
-    Some(Finding::warning(check, message).of(node).since(Some(*since)))
+    Some(Finding::warning(check, message).of(node).lasting_since(*since))
 }
 
 /// A peer that is not ready, or that does not promise a response, is silent for another reason. So is one without DNS,
@@ -192,7 +192,7 @@ fn of_paths(node: &String, paths: &Paths<'_>) -> Finding {
     };
 
     // With a single path, either end may be at fault.
-    let finding = Finding::warning(Check::PodNetwork, message).of(node).since(Some(since));
+    let finding = Finding::warning(Check::PodNetwork, message).of(node).lasting_since(since);
     if let [peer] = peers[..] { finding.of(peer) } else { finding }
 }
 

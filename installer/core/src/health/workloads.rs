@@ -105,7 +105,7 @@ pub fn of_pending_pods(pods: &Value, now: Timestamp) -> Option<Finding> {
          master that leads it."
     );
     let needs = vec![format!("pods/binding in {}", pod.split('/').next().unwrap_or_default())];
-    Some(Finding { needs, ..Finding::warning(Check::ControlLoops, message).of("scheduler").since(Some(since)) })
+    Some(Finding { needs, ..Finding::warning(Check::ControlLoops, message).of("scheduler").lasting_since(since) })
 }
 
 /// For a list of Deployments. Their controller gives each that it has seen an `observedGeneration`.
@@ -118,7 +118,7 @@ pub fn of_deployments(deployments: &Value, now: Timestamp) -> Option<Finding> {
          `journalctl -u xebec-master` on the master that leads them."
     );
     let needs = vec![format!("replicasets in {}", deployment.split('/').next().unwrap_or_default())];
-    Some(Finding { needs, ..Finding::warning(Check::ControlLoops, message).of("controllers").since(Some(since)) })
+    Some(Finding { needs, ..Finding::warning(Check::ControlLoops, message).of("controllers").lasting_since(since) })
 }
 
 /// For lists of NetworkPolicies and of the ConfigMaps that nodes enforce. Each of those is named after its policy's UID.
@@ -131,7 +131,7 @@ pub fn of_network_policies(policies: &Value, resolved: &Value, now: Timestamp) -
         "The NetworkPolicy {policy} has reached no node since {since:.0}: check args.controllers, and run \
          `kubectl get events -A --field-selector reason=NetworkPolicyNotInForce`."
     );
-    Some(Finding::warning(Check::NetworkPolicies, message).of(policy).since(Some(since)))
+    Some(Finding::warning(Check::NetworkPolicies, message).of(policy).lasting_since(since))
 }
 
 /// The name and creation time of the oldest, if that has waited too long.
