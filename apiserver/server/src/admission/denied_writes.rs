@@ -18,8 +18,8 @@ const REMEMBERED: SignedDuration = SignedDuration::from_secs(75);
 const ENTRIES_MAX: usize = 200;
 /// Enough for the object's name, and then that of the webhook, the policy or the quota.
 const MESSAGE_CHARS_MAX: usize = 600;
-/// Upstream's words for the denials of webhooks and policies, quotas, and LimitRanges.
-const DENIAL_WORDS: [&str; 3] = [" denied ", " quota: ", " usage per "];
+/// Upstream's words for the denials of webhooks and policies, quotas, and LimitRanges, and for a webhook's unusable patch.
+const DENIAL_WORDS: [&str; 4] = ["admission webhook \"", " denied ", " quota: ", " usage per "];
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(crate) struct Write {
