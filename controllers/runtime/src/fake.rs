@@ -20,6 +20,8 @@ pub(crate) const PROCESS: &str = "kube-controller-manager";
 
 /// Every change of an object with this name is refused, as by an admission policy.
 pub(crate) const REFUSED: &str = "a-refused";
+/// Nothing can be created in this namespace.
+pub(crate) const TERMINATING: &str = "terminating";
 /// An object with this name outlives its deletion, as with a finalizer.
 pub(crate) const HELD: &str = "held";
 
@@ -230,6 +232,7 @@ impl Fake {
             (Method::GET, Some(name)) if resource.ends_with("/scale") => reply(&json!({
                 "metadata": { "name": name }, "spec": { "replicas": 1 }, "status": { "selector": format!("app={name}") } })),
             (Method::PUT, Some(_)) if resource.ends_with("/scale") => reply(&body),
+            (Method::POST, None) if namespace == TERMINATING => namespace_terminating(),
             (Method::POST, None) => {
                 let mut object = body;
                 let version = self.state.lock().version;
@@ -317,6 +320,14 @@ fn failure(code: u16, reason: &str) -> Answer {
     let mut response = reply(&status);
     *response.status_mut() = http::StatusCode::from_u16(code).expect("codes used here are valid");
     response
+}
+
+fn namespace_terminating() -> Answer {
+    let details = json!({ "causes": [{ "reason": "NamespaceTerminating" }] });
+    let status = json!({ "status": "Failure", "code": 403, "reason": "Forbidden", "details": details });
+    let mut answer = reply(&status);
+    *answer.status_mut() = http::StatusCode::FORBIDDEN;
+    answer
 }
 
 fn verb(method: &Method, name: Option<&str>, query: &str) -> &'static str {

@@ -117,3 +117,29 @@ async fn a_pod_that_has_a_sets_uid_under_another_name_or_kind_is_not_its_replica
     fake.wait_for("three replicas", |fake| fake.of("replicasets")[0]["status"]["replicas"] == 3).await;
     assert_eq!(creations(&fake, "pods"), 2);
 }
+
+/// A status that called the ReplicaSet created would wake the Deployment again, without end.
+#[tokio::test(start_paused = true)]
+async fn a_deployment_in_a_terminating_namespace_reports_no_replica_set() {
+    let fake = Fake::new();
+    let labels = json!({ "app": "web" });
+    let spec = json!({
+        "replicas": 1, "progressDeadlineSeconds": 600,
+        "selector": { "matchLabels": labels }, "template": { "metadata": { "labels": labels } },
+    });
+    let deployment = json!({ "metadata": { "name": "web" }, "spec": spec });
+    let reporting = |fake: &Fake| -> Vec<serde_json::Value> {
+        let reporting = fake.of("deployments").into_iter().filter(|found| found["status"].is_object());
+        reporting.map(|found| found["metadata"]["namespace"].clone()).collect()
+    };
+
+    fake.put("deployments", crate::fake::TERMINATING, deployment.clone());
+    let _cluster = start(&fake, &["deployment-controller"]);
+    let is_attempt = |entry: &String| entry.starts_with("POST") && entry.ends_with("/replicasets");
+    fake.wait_for("the attempt", |fake| fake.read(|state| state.log.iter().any(is_attempt))).await;
+
+    fake.put("deployments", "active", deployment);
+    fake.wait_for("a later reconcile", |fake| reporting(fake).contains(&json!("active"))).await;
+
+    assert_eq!(reporting(&fake), ["active"]);
+}

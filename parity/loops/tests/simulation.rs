@@ -70,11 +70,6 @@ fn writes_go_on_past_a_refused_one() {
 }
 
 #[test]
-fn a_deployment_in_a_terminating_namespace_stops_writing() {
-    passes_unless("rejected-set-counts-as-created", "the writes do not stop", &["--seed=107523"]);
-}
-
-#[test]
 fn a_daemon_set_leaves_unselected_nodes_at_once_also_after_a_webhook_timeout() {
     passes_through(930_127, &["failed calling webhook", "nodeSelector.rack", "daemon-set-controller deletes Pod"]);
 }
