@@ -195,9 +195,7 @@ impl<'a> Rollout<'a> {
             }
         };
 
-        // Each master judges its own trial by the same list. This catches what it may not take back, or has left to the others.
-        let mut guard =
-            Guard::new(machine, "the masters go on to the new revision, and `xebec config rollback` is the way back");
+        let mut guard = self.guard(wanted);
         carry_out(plan, flags.plan.dry_run, async |step| guard.step(perform(step)).await).await?;
 
         if !flags.plan.dry_run {
@@ -211,6 +209,21 @@ impl<'a> Rollout<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Each master judges its own trial by the same list. This catches what it may not take back, or has left to the others.
+    fn guard(&self, wanted: &SharedConfig) -> Guard<'a> {
+        let encryption = |config| shared_config::encryption_config(self.machine, config, &self.keys).ok();
+        let current = self.revisions.history.value().map(|history| &history.current.config);
+        if current.is_none_or(|current| encryption(current) == encryption(wanted)) {
+            let way_back = "the masters go on to the new revision, and `xebec config rollback` is the way back";
+            return Guard::new(self.machine, way_back);
+        }
+
+        // Secrets may need the new key, so a master's trial ends as soon as it serves.
+        let way_back = "the masters go on to the new revision, since Secrets may need its keys; correct config.yaml, and run \
+                        `xebec config apply` again";
+        Guard::new(self.machine, way_back).with_smoke_test()
     }
 
     async fn try_here(&self, own: &Member, wanted: &SharedConfig, limit: Duration) -> Result<()> {

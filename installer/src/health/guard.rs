@@ -9,7 +9,7 @@ use kube::{Api, ResourceExt as _, api::ListParams};
 use tokio::time::{Instant, sleep};
 use xebec_installer_core::health::{Comparison, Finding, Health, Verdict, WORSE_MAX};
 
-use super::examine;
+use super::{examine, examine_with_smoke_test};
 use crate::{machine::Machine, wait::within};
 
 /// Pause between two lists, and between two reads of the nodes' Leases.
@@ -23,11 +23,17 @@ pub struct Guard<'a> {
     way_back: String,
     /// `None` before the first step, so that a dry run probes nothing.
     before: Option<Health>,
+    has_smoke_test: bool,
 }
 
 impl<'a> Guard<'a> {
     pub fn new(machine: &'a Machine, way_back: impl Into<String>) -> Self {
-        Self { machine, way_back: way_back.into(), before: None }
+        Self { machine, way_back: way_back.into(), before: None, has_smoke_test: false }
+    }
+
+    /// For a change that the masters do not try themselves.
+    pub fn with_smoke_test(self) -> Self {
+        Self { has_smoke_test: true, ..self }
     }
 
     /// As [`Self::step`], for one that changes what the masters do with the nodes' requests.
@@ -45,15 +51,19 @@ impl<'a> Guard<'a> {
     /// Performs `step`, and fails if something then stays worse.
     pub async fn step(&mut self, step: impl Future<Output = Result<()>>) -> Result<()> {
         let step = Box::pin(step);
+        let Self { machine, has_smoke_test, .. } = *self;
+        let examine = || async move {
+            if has_smoke_test { Box::pin(examine_with_smoke_test(machine)).await } else { examine(machine).await }
+        };
+
         let before = match self.before.take() {
             Some(before) => before,
-            None => examine(self.machine).await,
+            None => examine().await,
         };
         step.await?;
 
         let say =
             |finding: &Finding| errln!("waiting, for up to {} s, for this to pass: {finding}", WORSE_MAX.as_secs());
-        let examine = || examine(self.machine);
         let after = require_no_worse(examine, Comparison { before: &before, excused: &[] }, say).await;
         self.before = Some(after.map_err(|worse| anyhow!("stopped: {worse}.\nnote: {}", self.way_back))?);
         Ok(())
