@@ -1,6 +1,7 @@
-//! Other projects' programs, from conda-forge or built with Go.
+//! Other projects' programs, from conda-forge or built with Go or Cargo.
 
 use std::{
+    env,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -107,6 +108,21 @@ pub(super) fn go(module: &str) -> Result<Command> {
     let mut command = Command::new(go.context("Go 1.25 or later is needed")?);
     command.current_dir(build::root().join(module)).env("CGO_ENABLED", "0");
     Ok(command)
+}
+
+/// A release of a Rust program, kept in the cache under `name`: conda-forge's build, or else one that is compiled once.
+pub fn rust_program(name: &str, program: &str, version: &str) -> Result<PathBuf> {
+    let name = format!("{name}-{version}");
+    let downloaded = from_conda_forge(&name, &format!("{program}={version}"), program);
+    downloaded.or_else(|error| {
+        eprintln!("compiling {program} once, since conda-forge's is not to be had: {error:#}");
+        let prefix = std::path::absolute(build::cache_dir().join(name))?;
+        let mut install = build::plain_cargo(&["install", "--locked", "--debug", program, "--version", version]);
+        // Not in the checkout, whose settings are Xebec's.
+        install.current_dir(env::temp_dir()).env_remove("CARGO_TARGET_DIR");
+        build::run_visibly(install.arg("--root").arg(&prefix))?;
+        Ok(prefix.join("bin").join(program))
+    })
 }
 
 /// Returns a program of the conda environment `name` in the cache, installing `packages` there first if it is missing.

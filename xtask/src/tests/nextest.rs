@@ -1,14 +1,11 @@
 //! cargo-nextest, which runs each test in a process of its own, side by side, and shows each one's time.
 
-use std::{env, path::PathBuf, process::Command};
+use std::{path::PathBuf, process::Command};
 
 use anyhow::Result;
 use xebec_machine::shell;
 
-use crate::{
-    build::{self, plain_cargo, run_visibly},
-    conformance::programs::from_conda_forge,
-};
+use crate::{build, conformance::programs::rust_program};
 
 /// The release that is installed if the machine has none. `.config/nextest.toml` names the oldest that works.
 const VERSION: &str = "0.9.132";
@@ -35,14 +32,5 @@ fn program() -> Result<PathBuf> {
         return Ok(installed);
     }
 
-    let name = format!("nextest-{VERSION}");
-    let downloaded = from_conda_forge(&name, &format!("{PROGRAM}={VERSION}"), PROGRAM);
-    downloaded.or_else(|error| {
-        eprintln!("compiling {PROGRAM} once, since conda-forge's is not to be had: {error:#}");
-        let prefix = std::path::absolute(build::cache_dir().join(name))?;
-        let mut install = plain_cargo(&["install", "--locked", "--debug", PROGRAM, "--version", VERSION, "--root"]);
-        // Not in the checkout, whose settings are Xebec's.
-        run_visibly(install.arg(&prefix).current_dir(env::temp_dir()).env_remove("CARGO_TARGET_DIR"))?;
-        Ok(prefix.join("bin").join(PROGRAM))
-    })
+    rust_program("nextest", PROGRAM, VERSION)
 }
