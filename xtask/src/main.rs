@@ -12,6 +12,7 @@ mod conformance;
 mod dashboard;
 mod dependency_tree;
 mod dist;
+mod docs;
 mod exported;
 mod failpoints;
 mod first_build;
@@ -88,6 +89,8 @@ enum Command {
     Scenario(scenarios::Scenario),
     /// Run what CI leaves out, and print one table; a second run resumes
     ReleaseCheck(release_check::Flags),
+    /// Build the manual as a site, check its links, and print where it is
+    Docs,
     /// Write docs/flags.md from the command line's definition
     Flags,
     /// Merge the newest Kubernetes release into the schema, and name each gate, field, resource and spec without a decision
@@ -228,6 +231,7 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::Fleet => lifecycle::fleet::run(),
         Command::Scenario(scenario) => scenario.run(),
         Command::ReleaseCheck(flags) => release_check::run(&flags),
+        Command::Docs => docs::build(),
         Command::Flags => dist::write_flag_reference(),
         Command::KubernetesRelease { check } => kubernetes_release::run(check),
         Command::Operator => conformance::operator::run(),

@@ -33,7 +33,7 @@ const SCRIPTS: [(&str, &str); 3] = [("postinst", RELOAD_UNITS), ("prerm", STOP_U
 const NEEDRESTART: &str = "/etc/needrestart/conf.d/xebec.conf";
 const NEEDRESTART_COPY: &str = "share/xebec/needrestart.conf";
 /// The contents of `share/doc/xebec`: the manual, its examples, and the top-level pages, which link to each other.
-const DOCS: &[&str] =
+pub const DOCS: &[&str] =
     &["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "docs", "examples"];
 
 /// The paths of the two files.
