@@ -36,7 +36,7 @@ pub struct OidcFlags {
     /// Claim of an ID token that holds the user name.
     #[arg(long, default_value = "sub", requires = "oidc_issuer_url")]
     pub oidc_username_claim: String,
-    /// Prefix of OIDC user names; "-" for none [default: "<issuer URL>#", none for the claim email].
+    /// Prefix of OIDC user names; "-" for none [default: "ISSUER_URL#", none for the claim email].
     #[arg(long, allow_hyphen_values = true, requires = "oidc_issuer_url")]
     pub oidc_username_prefix: Option<String>,
     /// Claim of an ID token that holds the user's groups.
