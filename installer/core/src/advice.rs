@@ -68,7 +68,7 @@ pub fn advise(survey: &Survey, seen: &Observation) -> Advice {
     findings(survey, seen, &Witnesses::new()).into_iter().collect()
 }
 
-/// By a member that does not respond here, a master to which it does.
+/// By a member that does not respond here, a master to which it does. That may be its own.
 pub type Witnesses = BTreeMap<String, String>;
 
 pub fn findings(survey: &Survey, seen: &Observation, witnesses: &Witnesses) -> Vec<Finding> {
@@ -136,9 +136,10 @@ fn of_this_master(survey: &Survey, seen: &Observation) -> Option<Finding> {
 }
 
 fn of_path(member: &Member, witness: &str, seen: &Observation) -> Finding {
+    let name = member.label();
+    let witness = if witness == name { "its own API server" } else { witness };
     let message = format!(
-        "{} responds to {witness}, but not to {}: check the network and the firewalls between them, on ports 2379 and 2380.",
-        member.label(),
+        "{name} responds to {witness}, but not to {}: check the network and the firewalls between them, on ports 2379 and 2380.",
         seen.name
     );
     Finding::failure(Check::Masters, message)
@@ -370,6 +371,9 @@ mod tests {
 
         let found = findings(&survey, &seen, &[("m3".into(), "m2".into())].into());
         assert!(found[0].message.starts_with("m3 responds to m2, but not to m1"), "{}", found[0].message);
+
+        let found = findings(&survey, &seen, &[("m3".into(), "m3".into())].into());
+        assert!(found[0].message.starts_with("m3 responds to its own API server, but not"), "{}", found[0].message);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The work that each master is given: a write, and what its clients ask of an API server.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, time::Duration};
 
 use anyhow::{Result, ensure};
 use futures::future::join_all;
@@ -27,6 +27,8 @@ use crate::{
     wait::Deadline,
 };
 
+/// Time for the API server beside a silent member. It is short, since that master is usually off or hung.
+const SELF_WITNESS_MAX: Duration = Duration::from_secs(2);
 const SELF_CHECK_PATH: &str = "/xebec.io/v1/selfcheck";
 const KUBERNETES_PATH: &str = "/xebec.io/v1/kubernetes";
 const ACCESS_REVIEWS_PATH: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
@@ -107,16 +109,21 @@ pub(super) async fn witnesses(
     healthy: &[&Member],
     deadline: Deadline,
 ) -> Witnesses {
-    let is_silent = |name: &&String| survey.find(name).is_ok_and(|member| survey.status_of(member).is_none());
-    if !survey.members().iter().any(|member| is_silent(&&member.name)) {
+    let silent: Vec<_> = survey.members().iter().filter(|member| survey.status_of(member).is_none()).collect();
+    if silent.is_empty() {
         return Witnesses::new();
     }
 
-    let others: Vec<_> = healthy.iter().filter(|member| member.address != survey.address).collect();
-    let views = join_all(others.iter().map(|member| deadline.limit(ControlPlane::read(machine, member.address)))).await;
+    // A member whose port is closed to all others still responds to its own API server. Those come first, so another's word replaces theirs.
+    let selves = silent.iter().map(|member| (*member, Deadline::after(SELF_WITNESS_MAX)));
+    let others = healthy.iter().map(|member| (*member, deadline));
+    let asked: Vec<_> = selves.chain(others).filter(|(member, _)| member.address != survey.address).collect();
+    let reads = asked.iter().map(|(member, deadline)| deadline.limit(ControlPlane::read(machine, member.address)));
+    let views = join_all(reads).await;
 
+    let is_silent = |name: &&String| silent.iter().any(|member| member.name == **name);
     let mut witnesses = Witnesses::new();
-    for (witness, view) in others.iter().zip(views) {
+    for ((witness, _), view) in asked.iter().zip(views) {
         let reached = view.iter().flat_map(ControlPlane::reached).filter(is_silent);
         witnesses.extend(reached.map(|name| (name.clone(), witness.label())));
     }
