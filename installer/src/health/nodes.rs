@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use futures::future::try_join_all;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod};
 use kube::{Api, Client, ResourceExt as _, api::ListParams};
 use xebec_api::typed::enums::{ConditionStatus, NodeConditionType};
@@ -20,6 +20,8 @@ use xebec_node_core::self_check;
 
 /// More than an agent reports. The annotation is whatever the node has written.
 const FAILURES_MAX: usize = 16;
+/// Time in which a node that joins gets its pod range, and its runtime reads the CNI configuration.
+const JOIN_MAX: SignedDuration = SignedDuration::from_secs(30);
 
 pub(super) struct Nodes {
     pub findings: Vec<Finding>,
@@ -38,7 +40,7 @@ pub(super) async fn read(client: &Client) -> Result<Nodes> {
     loop {
         let page = Api::<Node>::all(client.clone()).list(&params).await?;
         total += page.items.len();
-        unready_nodes.extend(page.iter().filter_map(unready));
+        unready_nodes.extend(page.iter().filter_map(|node| unready(node, Timestamp::now())));
         pressed_nodes.extend(page.iter().filter_map(pressed));
         agents.extend(page.iter().filter_map(|node| Some((node.name_any(), agent(node)?))));
 
@@ -87,9 +89,15 @@ fn agent(node: &Node) -> Option<Agent> {
 }
 
 /// A Node without the condition has just been created, and gets it within a minute.
-fn unready(node: &Node) -> Option<UnreadyNode> {
+fn unready(node: &Node, now: Timestamp) -> Option<UnreadyNode> {
     let ready = ready_condition(node)?;
     if ConditionStatus::True.is(&ready.status) {
+        return None;
+    }
+
+    let is_new =
+        node.metadata.creation_timestamp.as_ref().is_some_and(|time| now.duration_since(time.0).abs() < JOIN_MAX);
+    if is_new && ConditionStatus::False.is(&ready.status) {
         return None;
     }
 
@@ -141,6 +149,18 @@ mod tests {
         let annotations = report.map(|report| json!({self_check::ANNOTATION: report}));
         let status = json!({"conditions": [{"type": "Ready", "status": ready}]});
         serde_json::from_value(json!({"metadata": {"annotations": annotations}, "status": status})).unwrap()
+    }
+
+    #[test]
+    fn a_node_that_joins_has_a_moment_to_become_ready() {
+        let is_named = |ready, age_seconds| {
+            let mut node = node(ready, None);
+            node.metadata.creation_timestamp = serde_json::from_value(json!(Timestamp::UNIX_EPOCH)).unwrap();
+            unready(&node, Timestamp::from_second(age_seconds).unwrap()).is_some()
+        };
+
+        assert!(!is_named("False", 5));
+        assert!(is_named("False", 31) && is_named("Unknown", 5));
     }
 
     #[test]

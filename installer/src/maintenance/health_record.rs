@@ -18,7 +18,8 @@ use crate::{
     wait::within,
 };
 
-const INTERVAL: Duration = Duration::from_secs(30);
+/// A round lists all Nodes and samples every resource on each master, which an idle cluster notices in its CPU time.
+const INTERVAL: Duration = Duration::from_secs(60);
 /// Time between two reads of the stored record.
 const POLL: Duration = Duration::from_secs(10);
 /// As `severity` is in the alert rules.
