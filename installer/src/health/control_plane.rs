@@ -23,6 +23,8 @@ const LEASES_PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/l
 const RENEWAL_MAX: Duration = Duration::from_secs(15);
 /// With one of these flags a component may renew no Lease, or another one.
 const ELECTION_FLAGS: [&str; 3] = ["leader-elect", "leader-elect-resource-name", "config"];
+/// Time for which a disk or a link must stay slow to be named.
+const SLOWNESS_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -55,6 +57,17 @@ struct Raft {
 impl ControlPlane {
     pub async fn read(machine: &Machine, address: IpAddr) -> Result<Self> {
         Ok(serde_json::from_str(&machine.get(address, CONTROL_PLANE_PATH).await?)?)
+    }
+
+    /// A member reports the sync that is in flight too, and one slow sync is no slow disk. So slowness is read twice.
+    pub(super) async fn read_settled(machine: &Machine, address: IpAddr) -> Result<Self> {
+        let first = Self::read(machine, address).await?;
+        if first.slowness().is_empty() {
+            return Ok(first);
+        }
+
+        tokio::time::sleep(SLOWNESS_MIN).await;
+        Self::read(machine, address).await
     }
 
     /// The members that respond to this master.

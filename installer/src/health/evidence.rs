@@ -326,7 +326,7 @@ async fn read_cluster(machine: &Machine, members: &[&Member], deadline: Deadline
     let server = &ApiServer::at(machine, address).await?;
     let reconciles = async || check_reconciling_at(machine, address, members).await;
     let (control_plane, reconciling, unattended, nodes, extensions, denied, unstarted) = tokio::join!(
-        deadline.limit(ControlPlane::read(machine, address)),
+        deadline.limit(ControlPlane::read_settled(machine, address)),
         deadline.limit(retry(FAILOVER_MAX, reconciles)),
         deadline.limit(workloads::unattended(machine, server)),
         deadline.limit(nodes::read(&server.client)),
