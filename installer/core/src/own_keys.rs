@@ -1,5 +1,5 @@
 //! The operator's files that stand in for the installer's keys. A rotation rewrites only the installer's, so it would lock out
-//! whoever gets a new certificate or token, or leave the old key in use.
+//! each client that gets a new certificate or token, or leave the old key in use.
 
 use std::path::Path;
 
