@@ -78,6 +78,14 @@ pub struct Details {
     pub devices: PodHealth,
 }
 
+/// Whether `computed` shows a hollow node that is still making the containers of a running pod again. They end with its agent,
+/// while the real ones that they stand for do not, so that status is not to be reported.
+pub fn is_hollow_restart(pod: &Pod, details: &Details, computed: &PodStatus) -> bool {
+    details.is_hollow
+        && PodPhase::of(pod) == Some(PodPhase::Running)
+        && computed.phase.as_deref() == Some(PodPhase::Pending.as_str())
+}
+
 /// Computes the status. Invariant: times of conditions change only with the conditions, so that an unchanged pod has an
 /// unchanged status.
 pub fn pod_status(inputs: &Inputs<'_>) -> PodStatus {

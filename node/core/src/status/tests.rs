@@ -330,3 +330,18 @@ fn the_qos_class_in_a_pods_status_wins_over_its_resources() {
     let class = |status| pod::qos_class(&test_pod("Always", status));
     assert_eq!([class(json!({})), class(json!({"qosClass": "Burstable"}))], ["BestEffort", "Burstable"]);
 }
+
+#[test]
+fn a_restart_of_a_hollow_node_takes_no_running_pod_back_to_pending() {
+    let hollow = Details { is_hollow: true, ..Details::default() };
+    let is_skipped = |phase: &str, details: &Details, containers: Vec<Container>| {
+        let pod = test_pod("Always", json!({"phase": phase}));
+        is_hollow_restart(&pod, details, &compute(&pod, true, containers, &WorkerState::default()))
+    };
+
+    assert!(is_skipped("Running", &hollow, Vec::new()));
+    assert!(is_skipped("Running", &hollow, vec![found("1", 0, State::Created, 0, "")]));
+    assert!(!is_skipped("Running", &hollow, vec![found("1", 0, State::Running, 0, "")]));
+    assert!(!is_skipped("Pending", &hollow, Vec::new()));
+    assert!(!is_skipped("Running", &Details::default(), Vec::new()));
+}

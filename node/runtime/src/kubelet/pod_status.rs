@@ -85,6 +85,9 @@ impl Worker {
             now,
         });
 
+        if status::is_hollow_restart(pod, &self.details.lock(), &computed) {
+            return;
+        }
         self.record_changes(pod, &computed);
         self.publish(computed);
     }
