@@ -9,8 +9,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Events kept at least per resource, whatever their size.
+/// Events kept at least per resource: large ones only while they are recent, and within this many bytes.
 const WINDOW_EVENTS_MIN: usize = 128;
+const LARGE_EVENTS_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// Bytes of events kept per resource, and for how long: the store's history is no longer either.
 const WINDOW_BYTES: usize = 4 * 1024 * 1024;
 const WINDOW_AGE_MAX: Duration = Duration::from_secs(300);
@@ -89,9 +90,10 @@ impl Window {
 
     /// Drops the events that are beyond the window's bounds.
     pub(super) fn trim(&mut self) {
-        while self.events.len() > WINDOW_EVENTS_MIN {
+        while self.events.len() > WINDOW_EVENTS_MIN || self.events_bytes > WINDOW_BYTES {
             let age_max = if self.events_bytes > WINDOW_BYTES { RECENT } else { WINDOW_AGE_MAX };
-            let is_over = self.events_bytes > WINDOW_BYTES.max(self.objects_bytes);
+            let bytes_max = if self.events.len() > WINDOW_EVENTS_MIN { WINDOW_BYTES } else { LARGE_EVENTS_BYTES_MAX };
+            let is_over = self.events_bytes > bytes_max.max(self.objects_bytes);
             let Some((_, event)) = self.events.pop_front_if(|(at, _)| is_over || at.elapsed() > age_max) else { break };
 
             self.events_bytes -= event.size_bytes();
@@ -272,6 +274,23 @@ mod tests {
         tokio::time::advance(RECENT * 2).await;
         window.trim();
         assert!(window.position_after(4000).is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_few_large_events_are_bounded_in_bytes_and_go_when_they_are_old() {
+        let mut window = Window::default();
+        let json = Bytes::from(vec![b' '; 1_500_000]);
+        for revision in 1..=200 {
+            let entry = Arc::new(Entry::new(revision, serde_json::Map::new(), BTreeMap::new(), json.clone()));
+            let previous = window.snapshot.get("a").cloned();
+            window.push(Event::new(revision, "a".into(), Some(entry), previous));
+        }
+        assert!((LARGE_EVENTS_BYTES_MAX / 2..=LARGE_EVENTS_BYTES_MAX).contains(&window.events_bytes));
+
+        tokio::time::advance(RECENT * 2).await;
+        window.trim();
+        assert!(window.events_bytes <= WINDOW_BYTES);
+        assert!(window.position_after(200).is_ok());
     }
 
     #[test]
