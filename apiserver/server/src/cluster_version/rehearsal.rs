@@ -10,8 +10,9 @@ use std::sync::Arc;
 use xebec_api::{Features, Status, meta};
 use xebec_apiserver_core::cluster_version::rehearse_object;
 
-/// A request ends after the page that reaches this many objects, well within its deadline.
+/// A request ends after the page that reaches this many objects or bytes, well within its deadline.
 const OBJECTS_PER_REQUEST: usize = 2000;
+const BYTES_PER_REQUEST: usize = 32 << 20;
 
 /// What one request has found.
 #[derive(Default)]
@@ -32,12 +33,13 @@ pub async fn rehearse(objects: &Objects, from: Features, to: Features, start: &s
     resources.dedup_by(|later, first| later.0 == first.0);
 
     let mut part = Part::default();
+    let mut bytes = 0;
     for (prefix, served) in resources {
         let mut next =
             if start.starts_with(&prefix) { Some(start.to_owned()) } else { (*start < *prefix).then_some(prefix) };
 
         while let Some(key) = next {
-            if part.checked >= OBJECTS_PER_REQUEST {
+            if part.checked >= OBJECTS_PER_REQUEST || bytes >= BYTES_PER_REQUEST {
                 return Ok(Part { next: Some(key), ..part });
             }
 
@@ -59,6 +61,7 @@ pub async fn rehearse(objects: &Objects, from: Features, to: Features, start: &s
                     }
                 }
                 part.checked += 1;
+                bytes += kv.value.len();
                 tokio::task::yield_now().await;
             }
         }

@@ -77,7 +77,13 @@ pub fn list(request: &ResourceRequest, listed: Listed) -> Result<Reply, Status> 
         }
     };
 
-    Ok(chunked_reply(&request.headers, media.as_str(), pieces))
+    // The objects that were read from the store stay charged until the last is encoded.
+    let mut memory = Some(request.memory.clone());
+    let release = std::iter::from_fn(move || {
+        drop(memory.take());
+        None
+    });
+    Ok(chunked_reply(&request.headers, media.as_str(), pieces.chain(release)))
 }
 
 fn not_acceptable() -> Status {

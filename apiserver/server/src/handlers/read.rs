@@ -24,7 +24,9 @@ const STORE_PAGE_KEYS: usize = 500;
 const PAGE_BYTES_MAX: usize = 16 << 20;
 /// The `limit` of client-go's pager. A client with a higher one may count on getting everything.
 const PAGER_LIMIT: usize = 500;
-/// Largest collection that is read from the store for a list with selectors, when the cache lags.
+/// What one list may hold of objects that the watch cache does not share with it.
+const COPIES_BYTES_MAX: usize = 64 << 20;
+/// Most objects that are read from the store for a list with selectors, when the cache lags.
 const SCAN_KEYS_MAX: usize = 5000;
 /// Upstream's message for a continue token whose revision has been compacted.
 const CONTINUE_EXPIRED: &str = "The provided continue parameter is too old to display a consistent list result. You can start a \
@@ -184,7 +186,11 @@ async fn select(request: &ResourceRequest, options: &ListOptions) -> Result<List
                 cache.wait(now, CACHE_WAIT).await
             };
             // Reading a large collection from the store for a few objects would add to the load that made the cache lag.
-            if !consistent && cache.is_exact() && request.has_selector() && cache.snapshot().0.len() > SCAN_KEYS_MAX {
+            if !consistent
+                && cache.is_exact()
+                && request.has_selector()
+                && is_too_large_to_scan(&cache.snapshot().0, &request.served.local_prefix(&request.info.namespace))
+            {
                 return Err(Status::too_many_requests("the watch cache lags behind the store", 1));
             }
             consistent
@@ -205,6 +211,12 @@ async fn select(request: &ResourceRequest, options: &ListOptions) -> Result<List
     let limit = if options.resource_version == "0" { 0 } else { limit };
     let page = Page { filter: &filter, limit, start: "", revision };
     Ok(from_snapshot(request, &cache, (&snapshot, candidates.as_deref()), &page))
+}
+
+/// Only the keys below `prefix` are read, so another namespace's objects do not count.
+fn is_too_large_to_scan(snapshot: &Snapshot, prefix: &str) -> bool {
+    let from_prefix = snapshot.range(Arc::<str>::from(prefix)..);
+    from_prefix.take_while(|(key, _)| key.starts_with(prefix)).nth(SCAN_KEYS_MAX).is_some()
 }
 
 /// Waits for a revision: whether the cache has it; if only the store has, it is `false`.
@@ -288,7 +300,9 @@ async fn from_store(request: &ResourceRequest, page: Page<'_>) -> Result<Listed,
     let keys =
         if page.limit == 0 || request.has_selector() { STORE_PAGE_KEYS } else { page.limit.min(STORE_PAGE_KEYS) };
 
+    let cache = projection::cache_for(request);
     let mut bytes = 0;
+    let mut copied_bytes = 0;
     loop {
         let read = objects.store.list(&start, &end, keys as i64, listed.revision).await?;
         if listed.revision == 0 {
@@ -303,6 +317,11 @@ async fn from_store(request: &ResourceRequest, page: Page<'_>) -> Result<Listed,
             if !(page.filter)(&key, &entry) {
                 continue;
             }
+            if cache.get(&key).is_none_or(|cached| cached.revision != entry.revision) {
+                copied_bytes += entry.size_bytes();
+                reserve_copies(request, &cache, copied_bytes)?;
+            }
+
             bytes += entry.size_bytes();
             listed.entries.push(entry);
             if is_full(request, page.limit, listed.entries.len(), bytes) && left > 0 {
@@ -320,6 +339,18 @@ async fn from_store(request: &ResourceRequest, page: Page<'_>) -> Result<Listed,
             _ => return Ok(listed),
         }
     }
+}
+
+/// While a cache fills, each list would hold its own copy of the collection. A retry gains nothing where the cache cannot fill,
+/// and the list may be that of the deletion which repairs it.
+fn reserve_copies(request: &ResourceRequest, cache: &Cache, bytes: usize) -> Result<(), Status> {
+    if bytes > COPIES_BYTES_MAX && cache.decryption_error().is_none() {
+        let mib = COPIES_BYTES_MAX >> 20;
+        let message =
+            format!("over {mib} MiB of this list are not in the watch cache: retry, or list with limit={PAGER_LIMIT}");
+        return Err(Status::too_many_requests(message, 1));
+    }
+    request.memory.reserve_copies(bytes)
 }
 
 /// Keys and entries of stored values.
@@ -365,4 +396,24 @@ pub fn too_large(wanted: i64, current: i64) -> Status {
         message: "Too large resource version".into(),
         field: String::new(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_namespace_keeps_no_other_from_being_read_from_the_store() {
+        let entry = Arc::new(Entry::new(1, Default::default(), Default::default(), Default::default()));
+        let mut snapshot = Snapshot::default();
+        snapshot.insert("a/only".into(), Arc::clone(&entry));
+        for number in 0..=SCAN_KEYS_MAX {
+            snapshot.insert(format!("b/{number}").into(), Arc::clone(&entry));
+        }
+
+        assert_eq!(
+            ["a/", "b/", "c/", ""].map(|prefix| is_too_large_to_scan(&snapshot, prefix)),
+            [false, true, false, true]
+        );
+    }
 }

@@ -27,6 +27,11 @@ impl RequestMemory {
         self.0.lock().grow_to(extent.write_memory_bytes())
     }
 
+    /// Reserves the bytes of objects that only this request holds, or fails with 429.
+    pub fn reserve_copies(&self, bytes: usize) -> Result<(), Status> {
+        self.0.lock().grow_to(bytes)
+    }
+
     /// Runs a decoder on a document of `bytes`. The outer error is 413 beyond `limit`, or 429 if there is no memory.
     pub fn decode<T>(&self, bytes: usize, limit: Census, decoder: impl FnOnce(&Budget<'_>) -> T) -> Result<T, Status> {
         let reserve = |census| self.reserve_for(Extent { depth: 0, bytes, census });

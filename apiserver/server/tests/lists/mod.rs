@@ -98,6 +98,37 @@ async fn a_pager_gets_large_objects_in_pages_of_bounded_size() {
 }
 
 #[tokio::test]
+async fn a_list_and_a_rehearsal_read_only_so_many_bytes_from_the_store() {
+    let world = World::new();
+    let api = world.client(&world.server().await, Some("admin"));
+    let key = |name: &str| format!("/registry/configmaps/default/{name}");
+    let mut large = map("large");
+    large["data"]["a"] = json!("a".repeat(1_000_000));
+    api.create(MAPS, &large).await;
+
+    let copies: Vec<_> = (0..70).map(|number| key(&format!("m{number:02}"))).collect();
+    let stored = Bytes::from(world.stored(&key("large")).await.expect("stored"));
+    for copy in &copies {
+        world.store(copy, stored.clone()).await;
+    }
+    let (_, part) = api.put("/xebec.io/v1/kubernetes?version=1.36&dryRun=All", &json!({})).await;
+    assert!(part["continue"].as_str().is_some_and(|next| next.starts_with(&key("m"))), "{part}");
+
+    // The cache has none of the large copies once they are replaced.
+    let small = api.create(MAPS, &map("small")).await;
+    let stored = Bytes::from(world.stored(&key("small")).await.expect("stored"));
+    for copy in &copies {
+        world.store(copy, stored.clone()).await;
+    }
+
+    let metadata = api.with("accept", "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io");
+    let version = small["metadata"]["resourceVersion"].as_str().expect("a version");
+    let earlier = format!("{MAPS}?resourceVersionMatch=Exact&resourceVersion={version}");
+    eventually("the list is refused", async || metadata.get(&earlier).await.0 == StatusCode::TOO_MANY_REQUESTS).await;
+    assert_eq!(metadata.get(&format!("{earlier}&limit=500")).await.0, StatusCode::OK);
+}
+
+#[tokio::test]
 async fn a_full_store_loses_its_history_and_keeps_its_objects() {
     let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
