@@ -49,6 +49,9 @@ pub(super) const ROUND_PAUSE: Duration = Duration::from_millis(50);
 /// For connecting, and for a ping. A request turns to another endpoint sooner, and a broken connection ends all watches.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// So large that only each stream's own window counts, as in grpc-go. With hyper's 5 MiB, three responses whose readers wait for a
+/// CPU would hold up every probe and lease renewal.
+const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 
 /// How to reach the store.
 #[derive(Clone, Debug)]
@@ -134,6 +137,7 @@ impl Store {
                 .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
                 .keep_alive_timeout(CONNECTION_TIMEOUT)
                 .keep_alive_while_idle(true)
+                .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
                 .tcp_nodelay(true);
             let connector = if url.starts_with("https://") {
                 let ca = config.ca.clone().ok_or_else(|| refused(&"--etcd-cafile is needed for https"))?;

@@ -204,3 +204,19 @@ async fn a_page_of_large_values_ends_before_its_limit_and_counts_the_rest() {
     let rest = store.list(b"/r/08", b"/r0", 500, 0).await.expect("a page");
     assert_eq!((rest.kvs.len(), rest.more, rest.count), (4, false, 4));
 }
+
+#[tokio::test]
+async fn unread_responses_hold_up_no_other_request() {
+    let (_running, store) = RunningStore::start().await;
+    let mut unread = Vec::new();
+    for _ in 0..8 {
+        unread.push(store.watch("/r/", 1).await.expect("a watch"));
+    }
+
+    for number in 0..6 {
+        let puts = vec![(format!("/r/{number}"), Bytes::from(vec![b'x'; 1_000_000]))];
+        store.commit(&Txn { puts, ..Txn::default() }).await.expect("a response");
+    }
+    assert_eq!(store.list(b"/r/", b"/r0", 500, 0).await.expect("a page").kvs.len(), 6);
+    drop(unread);
+}
