@@ -403,11 +403,7 @@ impl Objects {
 
     /// All objects of a resource as the store knows them, at one revision.
     pub async fn all_stored(&self, group: &str, resource: &str) -> Result<Vec<Value>, Status> {
-        self.all_of(self.served(group, resource)?).await
-    }
-
-    /// All objects of a resource as the store knows them, at one revision.
-    pub async fn all_of(&self, served: &ServedResource) -> Result<Vec<Value>, Status> {
+        let served = self.served(group, resource)?;
         let prefix = self.prefix_of(served);
         let mut start = prefix.clone().into_bytes();
         let end = prefix_end(prefix.as_bytes());

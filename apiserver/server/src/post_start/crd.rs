@@ -9,7 +9,7 @@
 
 use crate::cache::Snapshot;
 use crate::http::Metrics;
-use crate::objects::Objects;
+use crate::objects::{Objects, Stored};
 use crate::registry::ServedResource;
 use crate::storage::{Pipeline, commit, delete_object};
 use crate::store::{Compare, Txn};
@@ -200,22 +200,29 @@ async fn try_finalize(pipeline: &Pipeline, name: &str, uid: &str) -> Result<bool
     let prefix = prefix_of_objects(objects, name);
     let registry = objects.crd_registry();
     let served = if prefix.is_some() { registry.stored(name) } else { None };
-    // Listed before the CRD is read: if that still has its UID, none of these belongs to a later CRD of the same name.
-    let listed = match served {
-        Some(served) => objects.all_of(served).await?,
-        None => Vec::new(),
-    };
-
     let definitions = objects.definitions();
-    let Some(stored) = objects.get(definitions, "", name).await? else { return Ok(true) };
-    let waits = meta::finalizers(&stored.object).contains(&CLEANUP);
-    if meta::uid(&stored.object) != uid || !waits {
-        return Ok(true);
-    }
 
-    if let Some(served) = served {
-        delete_listed(pipeline, served, &listed).await?;
-    }
+    let mut next = served.map(|served| objects.prefix_of(served));
+    let stored = loop {
+        // Listed before the CRD is read: if that still has its UID, none of these belongs to a later CRD of the same name.
+        let mut page = Vec::new();
+        if let (Some(served), Some(start)) = (served, next.take()) {
+            (page, next) = objects.page(served, &start).await?;
+        }
+
+        let Some(stored) = objects.get(definitions, "", name).await? else { return Ok(true) };
+        let waits = meta::finalizers(&stored.object).contains(&CLEANUP);
+        if meta::uid(&stored.object) != uid || !waits {
+            return Ok(true);
+        }
+
+        if let Some(served) = served {
+            delete_listed(pipeline, served, &page).await?;
+        }
+        if next.is_none() {
+            break stored;
+        }
+    };
 
     let mut new = stored.object.clone();
     let mut finalizers: Vec<String> = meta::finalizers(&new).into_iter().map(str::to_owned).collect();
@@ -239,8 +246,8 @@ async fn try_finalize(pipeline: &Pipeline, name: &str, uid: &str) -> Result<bool
 }
 
 /// Deletes these objects, and no later one that has the name of one of them.
-async fn delete_listed(pipeline: &Pipeline, served: &Arc<ServedResource>, listed: &[Value]) -> Result<(), Status> {
-    for object in listed {
+async fn delete_listed(pipeline: &Pipeline, served: &Arc<ServedResource>, listed: &[Stored]) -> Result<(), Status> {
+    for Stored { object, .. } in listed {
         let request = pipeline.own_request(served, Verb::Delete, meta::namespace(object), meta::name(object));
         let options = DeleteOptions { uid: Some(meta::uid(object).to_owned()), ..DeleteOptions::default() };
         match delete_object(pipeline, &request, meta::name(object), &options).await {

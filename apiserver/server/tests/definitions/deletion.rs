@@ -46,3 +46,20 @@ async fn a_slow_master_deletes_no_object_of_a_definition_that_was_created_again(
     let kept: serde_json::Value = serde_json::from_slice(&kept).expect("JSON");
     assert_eq!(kept["metadata"]["uid"], other["metadata"]["uid"]);
 }
+
+#[tokio::test]
+async fn a_definition_takes_along_more_objects_than_fit_in_a_page() {
+    let world = World::new();
+    let api = world.client(&world.server().await, Some("admin"));
+    establish(&api, &definition(&json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true}))).await;
+    for index in 0..10 {
+        api.create(WIDGETS, &widget(&format!("large-{index}"), &json!({"state": "a".repeat(1_000_000)}))).await;
+    }
+    let last_key = "/registry/example.com/widgets/default/large-9";
+    assert!(world.stored(last_key).await.is_some_and(|stored| stored.len() > 1_000_000));
+
+    assert_eq!(api.delete(&format!("{DEFINITIONS}/widgets.example.com")).await.0, StatusCode::OK);
+
+    eventually("the definition is gone", async || world.stored(DEFINITION_KEY).await.is_none()).await;
+    assert!(world.stored(last_key).await.is_none());
+}
