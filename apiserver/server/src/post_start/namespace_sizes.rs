@@ -19,6 +19,8 @@ const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 /// The pause after a count is at least so many times what it took.
 const PAUSE_FACTOR: u32 = 20;
 const PAGE_KEYS: i64 = 500;
+/// The deletion of a namespace of this size is counted at once.
+const LARGE_NAMESPACE_BYTES: u64 = 32 << 20;
 
 static STORED: Gauge = Gauge::new("xebec_namespace_stored_bytes", "Bytes of the objects of the ten largest namespaces");
 static REWRITTEN: Gauge = Gauge::new(
@@ -31,10 +33,17 @@ pub async fn count_namespace_sizes(pipeline: Arc<Pipeline>) {
     let mut counted_at = Instant::now();
     let mut pause = Duration::ZERO;
     let mut published = Vec::new();
+    let mut missed_one = false;
     loop {
         sleep(POLL_INTERVAL).await;
+
+        // Only once, since objects may have outlived their namespace.
+        let misses_one = is_large_one_missing(&published, |name| may_exist(&pipeline.objects, name));
+        let was_deleted = misses_one && !missed_one;
+        missed_one = misses_one;
+
         let needs_count = pipeline.space.ledger().needs_count();
-        if counted_at.elapsed() >= if needs_count { pause } else { INTERVAL_MAX } {
+        if was_deleted || counted_at.elapsed() >= if needs_count { pause } else { INTERVAL_MAX } {
             let started = Instant::now();
             match stored_bytes(&pipeline.objects).await {
                 Ok(stored) => pipeline.space.ledger().set_stored(stored),
@@ -48,6 +57,17 @@ pub async fn count_namespace_sizes(pipeline: Arc<Pipeline>) {
         publish(&published, &largest);
         published = largest;
     }
+}
+
+/// The ledger knows nothing of deletions through another server, and would refuse other namespaces for bytes that are gone.
+fn is_large_one_missing(largest: &[NamespaceUsage], exists: impl Fn(&str) -> bool) -> bool {
+    largest.iter().any(|usage| usage.stored_bytes >= LARGE_NAMESPACE_BYTES && !exists(&usage.name))
+}
+
+fn may_exist(objects: &Objects, namespace: &str) -> bool {
+    let Ok(namespaces) = objects.served("", "namespaces") else { return true };
+    let cache = objects.cache(namespaces);
+    !cache.has_reached(1) || cache.get(namespace).is_some()
 }
 
 /// By namespace; objects without one have the empty name.
@@ -81,5 +101,24 @@ fn publish(before: &[NamespaceUsage], now: &[NamespaceUsage]) {
     for usage in now {
         STORED.set(&[("namespace", &usage.name)], usage.stored_bytes as f64);
         REWRITTEN.set(&[("namespace", &usage.name)], usage.rewritten_bytes as f64);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_deletion_of_a_large_namespace_is_worth_a_count() {
+        let usage = |name: &str, stored_bytes| NamespaceUsage {
+            name: name.to_owned(),
+            stored_bytes,
+            rewritten_bytes: 0,
+            is_refused: false,
+        };
+        let largest = [usage("large", LARGE_NAMESPACE_BYTES), usage("small", 1_000)];
+
+        assert!(is_large_one_missing(&largest, |name| name != "large"));
+        assert!(!is_large_one_missing(&largest, |name| name != "small"));
     }
 }
