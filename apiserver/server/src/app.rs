@@ -16,6 +16,7 @@ use crate::storage::Pipeline;
 use crate::store_health::StoreHealth;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use tokio_util::sync::CancellationToken;
 
 /// The configuration that handlers read.
@@ -60,6 +61,8 @@ pub struct App {
     pub draining: CancellationToken,
     /// Whether the store is reachable.
     pub store_health: Arc<StoreHealth>,
+    /// Whether another master has filled a watch cache that this one cannot.
+    pub has_better_peer: Arc<AtomicBool>,
     /// The candidates that this server's previous process left in elections.
     pub abandoned_candidates: Arc<AbandonedCandidates>,
     /// The pings of other masters that lead.

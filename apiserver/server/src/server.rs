@@ -109,6 +109,7 @@ async fn serve_on(flags: Flags, listener: TcpListener, signal: CancellationToken
         authenticator: Arc::clone(&app.authenticator),
         address: app.settings.address,
         reconciler: flags.endpoint_reconciler_type,
+        has_better_peer: Arc::clone(&app.has_better_peer),
     };
     let endpoint_reconciler = tokio::spawn(endpoints.run(app.draining.clone()));
 
@@ -235,6 +236,7 @@ fn build(flags: &Flags, port: u16, stop: &CancellationToken, background: &Cancel
         stop: stop.clone(),
         draining: stop.child_token(),
         store_health: Arc::new(StoreHealth::new(stop.clone())),
+        has_better_peer: Arc::default(),
         abandoned_candidates: Arc::default(),
         packet_loss: Arc::default(),
         starvation: Arc::default(),

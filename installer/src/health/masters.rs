@@ -17,7 +17,7 @@ use xebec_installer_core::{
 use super::{api_server::ApiServer, control_plane::ControlPlane, probe_token};
 use crate::{
     machine::{
-        Machine, config_check,
+        Machine, READY_PATH, config_check,
         encryption::SECRETS_PATH,
         preflight,
         records::{FORMER_MASTERS_KEY, WRITE_PROBE_KEY},
@@ -49,7 +49,7 @@ pub(super) async fn write(machine: &Machine, address: IpAddr) -> Result<()> {
 
 /// Fails if the server is not ready.
 pub(super) async fn probe_api_server(machine: &Machine, address: IpAddr, deadline: Deadline) -> Result<ReadyServer> {
-    deadline.limit(machine.get(address, "/readyz")).await?;
+    deadline.limit(machine.get(address, READY_PATH)).await?;
 
     let server = &ApiServer::at(machine, address).await?;
     let clock_skew = deadline.limit(preflight::server_time(&server.client)).await?.duration_since(Timestamp::now());

@@ -45,6 +45,8 @@ pub use service::packaged_units;
 /// The directory of the configuration file and the certificates, unless `--config-dir` names another.
 pub const CONFIG_DIR: &str = "/etc/xebec";
 pub(crate) const API_PORT: u16 = 6443;
+/// A watch cache that cannot be filled is a finding of its own. It must neither hide a master's other evidence nor block its repair.
+pub(crate) const READY_PATH: &str = "/readyz?exclude=watch-caches";
 pub(crate) const STORE_CLIENT_PORT: u16 = 2379;
 pub(crate) const STORE_PEER_PORT: u16 = 2380;
 pub(crate) const KUBELET_PORT: u16 = 10250;
@@ -312,7 +314,7 @@ impl Machine {
 
     /// Succeeds if this master's API server is ready.
     pub(crate) async fn check_ready(&self) -> Result<()> {
-        self.get(Ipv4Addr::LOCALHOST.into(), "/readyz").await.map(drop)
+        self.get(Ipv4Addr::LOCALHOST.into(), READY_PATH).await.map(drop)
     }
 
     /// The body of a successful response of the API server at `address`.

@@ -21,7 +21,7 @@ use super::{
     config_watch,
 };
 use crate::machine::{
-    Machine,
+    Machine, READY_PATH,
     keys::{Keys, SharedKeys},
     preflight,
     records::{KEYRING_KEY, RESTART_LOCK_KEY, RESTART_REQUESTS_PREFIX},
@@ -181,7 +181,7 @@ async fn check_all_healthy(machine: &Machine, excused: &[String]) -> Result<()> 
 
     // The lock of a master whose store came back without its API server expires.
     for peer in survey.peers.iter().filter(|peer| !excused.contains(&peer.member.label())) {
-        machine.get(peer.member.address, "/readyz").await?;
+        machine.get(peer.member.address, READY_PATH).await?;
     }
     Ok(())
 }

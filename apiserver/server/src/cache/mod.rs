@@ -21,7 +21,7 @@ pub use window::CursorLost;
 use crate::store::Store;
 use imbl::OrdMap;
 use parking_lot::Mutex;
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -35,6 +35,9 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Time for which a cache that is about to end may catch up.
 const LAST_EVENTS_WAIT: Duration = Duration::from_secs(3);
+
+/// Time for which attempts to fill a cache must fail to count: longer than a restart of the store's members.
+const FILL_FAILURES_MIN: Duration = Duration::from_secs(20);
 
 /// Snapshots kept for the further pages of lists, and for how long. Other pages are read from the store.
 const PAGED_SNAPSHOTS_MAX: usize = 8;
@@ -190,10 +193,10 @@ impl Cache {
         self.decryption_error.lock().clone()
     }
 
-    /// Why it cannot be filled otherwise, if attempts have failed for so long.
-    pub(crate) fn fill_error(&self, lasting: Duration) -> Option<String> {
+    /// Why it cannot be filled otherwise, if attempts keep failing.
+    pub(crate) fn fill_error(&self) -> Option<String> {
         let failure = self.fill_failure.lock();
-        failure.as_ref().filter(|(since, _)| since.elapsed() >= lasting).map(|(_, error)| error.clone())
+        failure.as_ref().filter(|(since, _)| since.elapsed() >= FILL_FAILURES_MIN).map(|(_, error)| error.clone())
     }
 
     fn record_fill_error(&self, error: String) {
@@ -280,6 +283,13 @@ impl Caches {
             stop.cancel();
             cache.end();
         }
+    }
+
+    /// The prefixes of the caches that cannot be filled.
+    pub fn unfilled(&self) -> BTreeSet<String> {
+        let running = self.running.lock();
+        let is_unfilled = |cache: &Cache| cache.decryption_error().is_some() || cache.fill_error().is_some();
+        running.iter().filter(|(_, running)| is_unfilled(&running.cache)).map(|(prefix, _)| prefix.clone()).collect()
     }
 
     /// Number of objects in each running cache, by prefix.

@@ -3,6 +3,7 @@
 use crate::app::App;
 use crate::http::{Reply, bytes_reply, text_reply};
 use http::StatusCode;
+use std::sync::atomic::Ordering;
 use xebec_apiserver_core::request::Query;
 
 static CHECKS: xebec_metrics::Counter =
@@ -11,7 +12,8 @@ static CHECKS: xebec_metrics::Counter =
 /// The name of a check and its result.
 type Check = (&'static str, Result<(), &'static str>);
 
-/// Ready means that the store responds, the bootstrap policy exists, and the server is not shutting down.
+/// Ready means that the store responds, the bootstrap policy exists, no other master serves a resource that this one cannot, and the
+/// server is not shutting down.
 async fn run_checks(app: &App, probe: &str) -> Vec<Check> {
     let mut checks = vec![("ping", Ok(()))];
     if probe != "livez" {
@@ -32,9 +34,19 @@ async fn run_checks(app: &App, probe: &str) -> Vec<Check> {
         if let Some(has_keys) = app.authenticator.token_keys.has_external_keys() {
             checks.push(("external-jwt-signer", if has_keys { Ok(()) } else { Err("it has not given its keys") }));
         }
+        checks.push(("watch-caches", check_caches(app)));
         checks.push(("shutdown", if app.draining.is_cancelled() { Err("process is shutting down") } else { Ok(()) }));
     }
     checks
+}
+
+/// It names no resource, since the probe needs no credentials.
+fn check_caches(app: &App) -> Result<(), &'static str> {
+    // The comparison with the other masters may be old.
+    if app.has_better_peer.load(Ordering::Relaxed) && !app.objects.caches.unfilled().is_empty() {
+        return Err("a cache cannot be filled that another master has; see `xebec status`");
+    }
+    Ok(())
 }
 
 /// `/metrics/slis`: the result of every check of every probe.

@@ -28,8 +28,6 @@ const SAMPLE_KEYS: i64 = 4;
 const READS_MAX: usize = 16;
 /// Time for a cache to reach the store's revision, as a consistent list gives it. A slow store gets more.
 const CACHE_WAIT_MIN: Duration = Duration::from_secs(3);
-/// Longer than a restart of the store's members.
-const FILL_FAILURES_MIN: Duration = Duration::from_secs(20);
 
 /// By prefix.
 type Resources = BTreeMap<String, Arc<ServedResource>>;
@@ -136,7 +134,7 @@ fn failing_conversions(app: &App, resources: &Resources, now: jiff::Timestamp) -
 /// By resource, why its cache keeps failing to fill. Its watches are refused meanwhile.
 fn unfilled_caches(objects: &Objects, resources: &Resources) -> BTreeMap<String, String> {
     let unfilled = |(prefix, served): (&String, &Arc<ServedResource>)| {
-        let error = objects.caches.running(prefix)?.fill_error(FILL_FAILURES_MIN)?;
+        let error = objects.caches.running(prefix)?.fill_error()?;
         Some((served.descriptor.resource.to_string(), error))
     };
     resources.iter().filter_map(unfilled).collect()

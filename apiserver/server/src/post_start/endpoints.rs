@@ -4,6 +4,7 @@
 //! `pkg/controlplane/reconcilers/lease.go`). After each renewal it reconciles the Endpoints and the EndpointSlice with the
 //! remaining keys, so that a failed master is removed, and reads the cluster's Kubernetes version.
 
+use super::cache_report::CacheReport;
 use super::controller_rights;
 use crate::authn::Authenticator;
 use crate::cluster_version::ClusterVersion;
@@ -16,6 +17,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -42,6 +44,14 @@ const EMULATED_ANNOTATION: &str = "xebec.io/emulated-version";
 struct Masters {
     addresses: BTreeSet<IpAddr>,
     has_older_release: bool,
+    /// Of all but this one.
+    cache_reports: Vec<CacheReport>,
+}
+
+/// This master's key.
+struct Registration {
+    lease: i64,
+    cache_report: CacheReport,
 }
 
 /// The task that keeps this master's key and the endpoints.
@@ -53,12 +63,14 @@ pub struct MasterEndpoints {
     /// This master's advertised address.
     pub address: SocketAddr,
     pub reconciler: EndpointReconciler,
+    /// Set while another master has filled a watch cache that this one cannot.
+    pub has_better_peer: Arc<AtomicBool>,
 }
 
 impl MasterEndpoints {
     /// Keeps this master among the endpoints until the server is `draining`, and the endpoints in line with the masters.
     pub async fn run(self, draining: CancellationToken) {
-        let mut lease = None;
+        let mut registration = None;
         let mut published: Option<BTreeSet<IpAddr>> = None;
         let (older_releases, seen) = watch::channel(None);
         let _lender =
@@ -79,8 +91,8 @@ impl MasterEndpoints {
                 published = None;
             }
 
-            match self.step(&mut lease, published.as_ref()).await {
-                Ok(Masters { addresses, has_older_release }) => {
+            match self.step(&mut registration, published.as_ref()).await {
+                Ok(Masters { addresses, has_older_release, .. }) => {
                     published = Some(addresses);
                     older_releases.send_replace(Some(has_older_release));
                 }
@@ -95,28 +107,36 @@ impl MasterEndpoints {
             }
         }
 
-        if let Some(id) = lease
-            && let Err(error) = self.pipeline.objects.store.lease_revoke(id).await
+        if let Some(Registration { lease, .. }) = registration
+            && let Err(error) = self.pipeline.objects.store.lease_revoke(lease).await
         {
             tracing::debug!(%error, "failed to revoke the master lease; it will expire");
         }
     }
 
-    async fn step(&self, lease: &mut Option<i64>, published: Option<&BTreeSet<IpAddr>>) -> Result<Masters, Status> {
+    async fn step(
+        &self,
+        registration: &mut Option<Registration>,
+        published: Option<&BTreeSet<IpAddr>>,
+    ) -> Result<Masters, Status> {
         let objects = &self.pipeline.objects;
-        let renewed = match *lease {
-            Some(id) => objects.store.lease_renew(id, objects.store.timeouts.silence()).await?,
+        let renewed = match registration {
+            Some(own) => objects.store.lease_renew(own.lease, objects.store.timeouts.silence()).await?,
             None => false,
         };
         if !renewed {
-            *lease = Some(self.register().await?);
+            *registration = Some(self.register().await?);
         }
 
         let (masters, (), ()) = tokio::try_join!(
-            async { Ok(masters(objects).await?) },
+            async { Ok(masters(objects, self.address.ip()).await?) },
             self.cluster_version.refresh(),
             self.authenticator.revocations.refresh(objects),
         )?;
+        if let Some(own) = registration {
+            self.compare_caches(own, &masters.cache_reports).await;
+        }
+
         if published != Some(&masters.addresses) {
             self.publish(&masters.addresses).await?;
             tracing::debug!(?masters, "published the kubernetes Service's endpoints");
@@ -124,11 +144,28 @@ impl MasterEndpoints {
         Ok(masters)
     }
 
-    /// Writes this master's key on a new lease.
-    async fn register(&self) -> Result<i64, StoreError> {
-        let objects = &self.pipeline.objects;
-        let lease = objects.store.lease_grant(LEASE_SECONDS).await?;
+    async fn compare_caches(&self, own: &mut Registration, others: &[CacheReport]) {
+        let report = CacheReport::of_server(&self.pipeline.objects, others);
+        self.has_better_peer.store(others.iter().any(|other| report.is_worse_than(other)), Ordering::Relaxed);
 
+        if report != own.cache_report {
+            match self.write_key(own.lease, &report).await {
+                Ok(()) => own.cache_report = report,
+                Err(error) => tracing::warn!(%error, "failed to tell the other masters of the watch caches; retrying"),
+            }
+        }
+    }
+
+    /// Writes this master's key on a new lease.
+    async fn register(&self) -> Result<Registration, StoreError> {
+        let lease = self.pipeline.objects.store.lease_grant(LEASE_SECONDS).await?.id;
+        let cache_report = CacheReport::default();
+        self.write_key(lease, &cache_report).await?;
+        Ok(Registration { lease, cache_report })
+    }
+
+    async fn write_key(&self, lease: i64, cache_report: &CacheReport) -> Result<(), StoreError> {
+        let objects = &self.pipeline.objects;
         let address = self.address.ip().to_string();
         let key = objects.path(&format!("{LEASES}{address}"));
         let gvk = GroupVersionKind::new("", "v1", "Endpoints");
@@ -138,17 +175,18 @@ impl MasterEndpoints {
         if let Some(emulated) = self.cluster_version.flags.emulated_version {
             meta::set_annotation(&mut object, EMULATED_ANNOTATION, &emulated.to_string());
         }
+        cache_report.write(&mut object);
         let value = codec::encode_envelope(&gvk, &object).map_err(|error| StoreError::Refused(error.to_string()))?;
 
         let (found, _) = objects.store.get(&key).await?;
         let txn = Txn {
             checks: vec![Compare::Unchanged { key: key.clone(), mod_revision: found.map_or(0, |kv| kv.mod_revision) }],
             puts: vec![(key, value.into())],
-            lease: lease.id,
+            lease,
             ..Txn::default()
         };
         match objects.store.commit(&txn).await? {
-            Outcome::Committed(_) => Ok(lease.id),
+            Outcome::Committed(_) => Ok(()),
             Outcome::Failed(_) => Err(StoreError::Unavailable("another process uses this master's address".into())),
         }
     }
@@ -204,11 +242,14 @@ async fn leases(objects: &Objects) -> Result<Vec<(String, Value)>, StoreError> {
     Ok(page.kvs.iter().map(|kv| (address(&kv.key), codec::decode_any(&kv.value).unwrap_or_default())).collect())
 }
 
-async fn masters(objects: &Objects) -> Result<Masters, StoreError> {
+async fn masters(objects: &Objects, own: IpAddr) -> Result<Masters, StoreError> {
     let leases = leases(objects).await?;
+    let own = own.to_string();
+    let of_others = leases.iter().filter(|(address, _)| *address != own);
     Ok(Masters {
         addresses: leases.iter().filter_map(|(address, _)| address.parse().ok()).collect(),
         has_older_release: leases.iter().any(|(_, lease)| meta::annotation(lease, RELEASE_ANNOTATION).is_none()),
+        cache_reports: of_others.map(|(_, lease)| CacheReport::read(lease)).collect(),
     })
 }
 

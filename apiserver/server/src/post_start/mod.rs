@@ -5,6 +5,7 @@
 mod api_services;
 mod authentication_trust;
 mod bootstrap;
+mod cache_report;
 mod compaction;
 mod controller_rights;
 mod crd;

@@ -90,3 +90,22 @@ async fn an_object_that_cannot_be_decrypted_fails_every_read_that_should_return_
     admin.delete(&format!("{SECRETS}/a")).await;
     assert_eq!(keyless.get(SECRETS).await.1["items"], json!([]));
 }
+
+#[tokio::test]
+async fn a_server_whose_cache_cannot_fill_is_unready_only_while_another_serves_the_resource() {
+    let world = World::new();
+    let keyless = world.client(&world.server().await, Some("admin"));
+    let flags = [&configure(&world, "keys", &["one"]), "--advertise-address=10.77.0.12"];
+    let admin = world.client(&world.server_with(&flags).await, Some("admin"));
+
+    admin.create(SECRETS, &secret("a")).await;
+    keyless.get(SECRETS).await;
+    eventually("it is unready", async || keyless.get("/readyz/watch-caches").await.0 != StatusCode::OK).await;
+    assert_eq!(keyless.get("/readyz?exclude=watch-caches").await.0, StatusCode::OK);
+    assert_eq!(admin.get("/readyz").await.0, StatusCode::OK);
+
+    // Neither server has this key.
+    world.store("/registry/secrets/default/z", "k8s:enc:aescbc:v1:lost:0123456789abcdef".into()).await;
+    eventually("it is ready again", async || keyless.get("/readyz").await.0 == StatusCode::OK).await;
+    assert_eq!(admin.get("/readyz").await.0, StatusCode::OK);
+}

@@ -139,12 +139,14 @@ impl World {
         if !flags.iter().any(|flag| flag.starts_with("--service-account-signing-endpoint")) {
             flags.extend(key_files.iter().map(String::as_str));
         }
+        if !flags.iter().any(|flag| flag.starts_with("--advertise-address")) {
+            flags.push("--advertise-address=10.77.0.11");
+        }
 
         let cli = Cli::try_parse_from(
             [
                 "apiserver",
                 "--bind-address=127.0.0.1",
-                "--advertise-address=10.77.0.11",
                 &format!("--etcd-servers={}", self.store.url),
                 &format!("--tls-cert-file={}", path("apiserver.crt")),
                 &format!("--tls-private-key-file={}", path("apiserver.key")),
