@@ -6,17 +6,18 @@ use std::{
 };
 
 use futures::{StreamExt, stream};
-use http::Request;
 use k8s_openapi::api::{batch::v1::Job, core::v1::Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResourceList;
 use kube::{Client, ResourceExt, core::PartialObjectMeta};
 use parking_lot::Mutex;
-use serde::Deserialize;
 use tokio::time::Instant;
 use xebec_client::{error_text::server_message, failure};
 use xebec_controllers_core::{Resource, namespace::Remaining};
 
-use crate::group_versions::{self, GroupVersion};
+use crate::{
+    group_versions::{self, GroupVersion},
+    pages::{self, Part},
+};
 
 /// Age at which discovery is refreshed.
 const FRESH: Duration = Duration::from_secs(30);
@@ -26,9 +27,6 @@ const FRESH_AFTER_FAILURE: Duration = Duration::from_secs(5);
 const GROUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Kinds that are listed concurrently. The API server needs one read of the store for all lists that wait together.
 const LISTS_AT_ONCE_MAX: usize = 20;
-/// Objects per page of a listing.
-const PAGE_OBJECTS: u32 = 500;
-const METADATA_LIST: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
 
 /// A kind the API server serves.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,20 +72,6 @@ pub(crate) struct Discovery {
     last: Mutex<Option<(Instant, Arc<DiscoveredResources>)>>,
 }
 
-#[derive(Deserialize)]
-struct Page {
-    #[serde(default)]
-    metadata: PageMeta,
-    /// Go servers encode an empty list as `null`.
-    items: Option<Vec<PartialObjectMeta>>,
-}
-
-#[derive(Default, Deserialize)]
-struct PageMeta {
-    #[serde(rename = "continue", default)]
-    next: String,
-}
-
 impl Discovery {
     /// What is served, at most [`FRESH`] old.
     pub(crate) async fn catalog(&self, client: &Client) -> Result<Arc<DiscoveredResources>, kube::Error> {
@@ -107,37 +91,18 @@ impl Discovery {
     }
 }
 
-fn summarize(resource: Resource, objects: &[PartialObjectMeta]) -> Remaining {
-    let mut finalizers: BTreeMap<String, usize> = BTreeMap::new();
-    for finalizer in objects.iter().flat_map(|object| object.finalizers()) {
-        *finalizers.entry(finalizer.clone()).or_default() += 1;
-    }
-    let deleting = objects.iter().filter(|o| o.metadata.deletion_timestamp.is_some()).count();
-    Remaining { resource, count: objects.len(), deleting, finalizers }
-}
-
-async fn list(client: &Client, resource: &Resource, namespace: &str) -> Result<Vec<PartialObjectMeta>, kube::Error> {
-    let mut objects = Vec::new();
-    let mut next = String::new();
-    loop {
-        let path = resource.path(Some(namespace), None, None);
-        let mut uri = format!("{path}?limit={PAGE_OBJECTS}");
-        if !next.is_empty() {
-            uri.push_str("&continue=");
-            uri.push_str(&next);
+async fn count_remaining(client: &Client, resource: &Resource, namespace: &str) -> Result<Remaining, kube::Error> {
+    let mut remaining = Remaining { resource: resource.clone(), count: 0, deleting: 0, finalizers: BTreeMap::new() };
+    let add = |object: PartialObjectMeta| {
+        remaining.count += 1;
+        remaining.deleting += usize::from(object.metadata.deletion_timestamp.is_some());
+        for finalizer in object.finalizers() {
+            *remaining.finalizers.entry(finalizer.clone()).or_default() += 1;
         }
-        let request = Request::get(uri)
-            .header(http::header::ACCEPT, METADATA_LIST)
-            .body(Vec::new())
-            .map_err(kube::Error::HttpError)?;
+    };
 
-        let page: Page = client.request(request).await?;
-        objects.extend(page.items.into_iter().flatten());
-        if page.metadata.next.is_empty() {
-            return Ok(objects);
-        }
-        next = page.metadata.next;
-    }
+    pages::visit(client, &resource.path(Some(namespace), None, None), Part::Metadata, add).await?;
+    Ok(remaining)
 }
 
 async fn is_listed(client: &Client, version: &str) -> Result<bool, kube::Error> {
@@ -187,7 +152,7 @@ impl DiscoveredResources {
 
         let found: Vec<_> = stream::iter(kinds)
             .map(|resource| async move {
-                let listed = list(client, &resource, namespace).await;
+                let listed = count_remaining(client, &resource, namespace).await;
                 (resource, listed)
             })
             .buffered(LISTS_AT_ONCE_MAX)
@@ -197,8 +162,8 @@ impl DiscoveredResources {
         let mut remaining = Vec::new();
         for (resource, listed) in found {
             match listed {
-                Ok(objects) if objects.is_empty() => {}
-                Ok(objects) => remaining.push(summarize(resource, &objects)),
+                Ok(left) if left.count == 0 => {}
+                Ok(left) => remaining.push(left),
                 // The resource was removed after discovery.
                 Err(error) if matches!(failure::status(&error), Some((404 | 405, _))) => {}
                 // Nothing else may be deleted while it is unknown whether pods are left.
@@ -279,11 +244,5 @@ mod tests {
         {
             assert_eq!(catalog.serves(version, kind), is_served, "{version} {kind}");
         }
-    }
-
-    #[test]
-    fn a_list_with_null_items_is_empty() {
-        let page: Page = serde_json::from_str(r#"{"kind": "FlunderList", "metadata": {}, "items": null}"#).unwrap();
-        assert!(page.items.is_none() && page.metadata.next.is_empty());
     }
 }

@@ -2,7 +2,7 @@ use std::{collections::HashSet, sync::Arc};
 
 use futures::{StreamExt, stream};
 use http::{Method, Request};
-use kube::Client;
+use kube::{Client, ResourceExt as _, core::PartialObjectMeta};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use xebec_client::{EventType, ObjectKey, Recorder, bulk::wire as bulk_wire, error_text::server_message, failure};
@@ -13,6 +13,7 @@ use xebec_pki::{Authority, SignOptions, Usage};
 use crate::{
     accounts::{self, Delegation},
     dependencies::{Independent, Step, stages},
+    pages::{self, Part},
     write_events,
 };
 
@@ -312,11 +313,13 @@ impl Executor {
             .map_err(kube::Error::HttpError)?;
 
         let client = delegate.map_or(&self.client, |(_, client)| client);
-        // The deletion of a collection responds with all its objects.
         let writes_one_object = request.method() == Method::POST || (request.method() != Method::GET && name.is_some());
         if writes_one_object {
             let _permit = self.writes.acquire().await;
             xebec_client::bulk::write(client, request).await
+        } else if request.method() == Method::DELETE {
+            // The response has all objects of the collection, and begins only when they are deleted. So it is not read.
+            client.request_stream(request).await.map(|_unread| Value::Null)
         } else {
             client.request(request).await
         }
@@ -411,10 +414,10 @@ impl Executor {
 
     /// Deletes a collection's objects one by one, and returns the first error.
     async fn delete_each(&self, action: &str, collection: &Target) -> Result<(), Error> {
-        let list = self.send(Method::GET, collection, None, &Value::Null).await;
-        let list = list.map_err(|error| refused(action, None, error))?;
-        let names = list["items"].as_array().into_iter().flatten().filter_map(|item| item["metadata"]["name"].as_str());
-        let targets: Vec<_> = names.map(|name| Target { name: name.to_owned(), ..collection.clone() }).collect();
+        let path = collection.resource.path(collection.namespace.as_deref(), None, None);
+        let mut targets = Vec::new();
+        let add = |object: PartialObjectMeta| targets.push(Target { name: object.name_any(), ..collection.clone() });
+        pages::visit(&self.client, &path, Part::Metadata, add).await.map_err(|error| refused(action, None, error))?;
 
         let options = &DeleteOptions { propagation: Some(Propagation::Background), ..DeleteOptions::default() };
         let delete = |target: Target| async move { self.delete(action, &target, options).await.err() };
@@ -528,5 +531,34 @@ fn patch_content_type(target: &Target, patch: &Value) -> &'static str {
         "application/strategic-merge-patch+json"
     } else {
         "application/merge-patch+json"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use http_body_util::StreamBody;
+    use hyper::body::{Bytes, Frame};
+    use k8s_openapi::api::core::v1::Secret;
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_objects_of_a_deleted_collection_are_not_read() {
+        let endless = tower::service_fn(|_: Request<kube::client::Body>| async {
+            let body = StreamBody::new(stream::pending::<Result<Frame<Bytes>, Infallible>>());
+            Ok::<_, Infallible>(http::Response::new(body))
+        });
+        let client = Client::new(endless, "default");
+        let recorder = Recorder::start(client.clone(), "test", "test", CancellationToken::new());
+        let executor = Executor::new("namespace-controller", |_| Ok::<_, ()>(client.clone()), recorder, None).unwrap();
+
+        let deletion =
+            executor.one(Action::DeleteAll { resource: Resource::of::<Secret>(), namespace: "a".to_owned() });
+        let result = tokio::time::timeout(std::time::Duration::from_secs(60), deletion).await;
+
+        assert!(matches!(result, Ok(Ok(None))));
     }
 }

@@ -38,6 +38,7 @@ mod later_tests;
 mod metrics;
 #[cfg(test)]
 mod node_tests;
+mod pages;
 mod peer_index;
 mod pod_metrics;
 #[cfg(test)]

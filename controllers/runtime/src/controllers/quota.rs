@@ -1,10 +1,9 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
-use http::Request;
 use jiff::Timestamp;
 use serde_json::Value;
-use xebec_api::GroupResource;
+use xebec_api::{GroupResource, meta};
 use xebec_client::{ObjectKey, cache::Cached, failure};
 use xebec_controllers_core::{
     Action, Resource,
@@ -19,6 +18,7 @@ use crate::{
     execute::Executor,
     informer::Informer,
     informers::Informers,
+    pages::{self, Part},
     work_queue::WorkQueue,
 };
 
@@ -98,19 +98,17 @@ fn count<'a>(
     key: &'a ObjectKey,
 ) -> BoxFuture<'a, Result<Vec<Action>, kube::Error>> {
     async move {
-        let read = |path: String| async move {
-            let request = Request::get(path).body(Vec::new()).map_err(kube::Error::HttpError)?;
-            let list = executor.client.request_text(request).await?;
-            xebec_api::codec::decode_stored_json(list.as_bytes()).map_err(|error| kube::Error::Service(error.into()))
-        };
-
+        let client = &executor.client;
         let quotas = Resource::of::<k8s_openapi::api::core::v1::ResourceQuota>();
         // Its role may list quotas, but not get them.
         let path =
             format!("{}?fieldSelector=metadata.name%3D{}", quotas.path(Some(&key.namespace), None, None), key.name);
-        let Some(quota) = read(path).await?.pointer_mut("/items/0").map(Value::take) else { return Ok(Vec::new()) };
+        let Some(quota) = pages::take_items(&mut pages::read(client, &path, Part::Whole).await?).into_iter().next()
+        else {
+            return Ok(Vec::new());
+        };
 
-        let catalog = context.discovery.catalog(&executor.client).await?;
+        let catalog = context.discovery.catalog(client).await?;
         let mut found = Vec::new();
         let mut seen = BTreeSet::new();
         let mut unlisted = Vec::new();
@@ -122,30 +120,23 @@ fn count<'a>(
             }
 
             let path = served.resource.path(Some(&key.namespace), None, None);
-            let path = if need == Need::Number { format!("{path}?limit=1") } else { path };
-            let mut list = match read(path).await {
-                Ok(list) => list,
+            match find(client, &path, &resource, need).await {
+                Ok(objects) => found.push((resource, objects)),
                 // The resource was removed after discovery.
-                Err(error) if failure::is_not_found(&error) => continue,
+                Err(error) if failure::is_not_found(&error) => {}
                 // A conversion webhook or an aggregated server is down.
                 Err(kube::Error::Api(status)) if !resource.group.is_empty() => {
                     tracing::warn!(%key, %resource, code = status.code, "failed to count a resource for a quota");
                     unlisted.push(resource);
-                    continue;
                 }
                 Err(error) => return Err(error),
-            };
-
-            let items = take_items(&mut list);
-            let rest = list["metadata"]["remainingItemCount"].as_i64().unwrap_or(0);
-            let number = i64::try_from(items.len()).unwrap_or(i64::MAX).saturating_add(rest);
-            found.push((resource, if need == Need::Number { Found::Number(number) } else { Found::Objects(items) }));
+            }
         }
 
         let mut observed = quota::Observed { quota, found, unlisted, classes: Vec::new(), now: Timestamp::now() };
         if !observed.objects("resource.k8s.io", "resourceclaims").is_empty() {
-            let classes = Resource::of::<k8s_openapi::api::resource::v1::DeviceClass>();
-            observed.classes = take_items(&mut read(classes.path(None, None, None)).await?);
+            let classes = Resource::of::<k8s_openapi::api::resource::v1::DeviceClass>().path(None, None, None);
+            pages::visit(client, &classes, Part::Whole, |class: Value| observed.classes.push(class)).await?;
         }
 
         let mut actions = quota::reconcile(&observed);
@@ -155,9 +146,58 @@ fn count<'a>(
     .boxed()
 }
 
-fn take_items(list: &mut Value) -> Vec<Value> {
-    match list["items"].take() {
-        Value::Array(items) => items,
-        _ => Vec::new(),
+async fn find(client: &kube::Client, path: &str, resource: &GroupResource, need: Need) -> Result<Found, kube::Error> {
+    if need == Need::Number {
+        let mut list = pages::read(client, &format!("{path}?limit=1"), Part::Whole).await?;
+        let listed = i64::try_from(pages::take_items(&mut list).len()).unwrap_or(i64::MAX);
+        return Ok(Found::Number(listed.saturating_add(list["metadata"]["remainingItemCount"].as_i64().unwrap_or(0))));
+    }
+
+    let mut objects = Vec::new();
+    pages::visit(client, path, Part::Whole, |object: Value| objects.push(without_content(resource, object))).await?;
+    Ok(Found::Objects(objects))
+}
+
+/// Drops the fields that can be large and that no quota looks at, since all objects are held until they are summed.
+fn without_content(resource: &GroupResource, mut object: Value) -> Value {
+    meta::remove(&mut object, &["metadata", "managedFields"]);
+    match (resource.group.as_str(), resource.resource.as_str()) {
+        ("", "pods") => meta::remove(&mut object, &["metadata", "annotations"]),
+        ("", "services" | "persistentvolumeclaims") | ("resource.k8s.io", "resourceclaims") => return object,
+        // Only their number counts.
+        _ => return Value::Null,
+    };
+
+    for list in ["/spec/containers", "/spec/initContainers", "/spec/ephemeralContainers"] {
+        for container in object.pointer_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
+            for field in ["env", "command", "args"] {
+                meta::remove(container, &[field]);
+            }
+        }
+    }
+    object
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_object_without_its_content_is_small_and_uses_the_same() {
+        let large = "a".repeat(10_000);
+        let container =
+            json!({"name": "a", "env": [{"name": "A", "value": large}], "resources": {"requests": {"cpu": "1"}}});
+        let pod = json!({"metadata": {"annotations": {"a": large}}, "spec": {"containers": [container]}});
+
+        for (plural, object) in [("pods", pod), ("secrets", json!({"data": {"a": large}}))] {
+            let resource = GroupResource::new("", plural);
+            let usage = |object: &Value| xebec_api::quota::usage(&resource, object, Timestamp::UNIX_EPOCH);
+            let kept = without_content(&resource, object.clone());
+
+            assert!(kept.to_string().len() < 200, "{plural}");
+            assert_eq!(usage(&kept), usage(&object), "{plural}");
+        }
     }
 }

@@ -3,7 +3,6 @@ use std::{sync::Arc, time::Duration};
 use http::Request;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
-use kube::api::ListParams;
 use xebec_api::typed::enums::VolumePhase;
 use xebec_cached_pod::CachedPod;
 use xebec_client::{ObjectKey, failure};
@@ -20,6 +19,7 @@ use crate::{
     execute::Executor,
     indexes::{ATTRIBUTES_CLASS, CLAIM, NO_CLAIM, UNBOUND, VOLUME},
     informers::Informers,
+    pages::{self, Part},
 };
 
 /// When to look again at a claim that is used by a pod which the cache lacks, and after a relist may never show.
@@ -74,8 +74,11 @@ async fn bind(context: &Context, executor: &Executor, key: &ObjectKey) -> Result
     if key.namespace.is_empty() {
         let Some(volume) = informers.volumes.get(key) else { return Ok(Vec::new()) };
         if volume::has_lost_its_claim_ref(&volume) && !Bug::VolumeForgetsItsClaim.is_enabled() {
-            let claims = kube::Api::all(executor.client.clone()).list(&kube::api::ListParams::default()).await?;
-            if claims.iter().any(|claim| volume::is_bound_to(claim, &volume)) {
+            let path = Resource::of::<PersistentVolumeClaim>().path(None, None, None);
+            let mut is_held = false;
+            let note = |claim: PersistentVolumeClaim| is_held |= volume::is_bound_to(&claim, &volume);
+            pages::visit(&executor.client, &path, Part::Whole, note).await?;
+            if is_held {
                 return Ok(vec![Action::Wake { after: HOLDER_RECHECK }]);
             }
         }
@@ -197,9 +200,13 @@ async fn protect_claim(context: &Context, executor: &Executor, key: &ObjectKey) 
 
     // The volume's data may be deleted with the claim, and the cache may lack a pod that has just got its node.
     if action.is_some() && meta::is_deleting(&*claim) {
-        let api: kube::Api<CachedPod> = kube::Api::namespaced(executor.client.clone(), &key.namespace);
-        let pods: Vec<_> = api.list(&ListParams::default()).await?.items.into_iter().map(Arc::new).collect();
-        action = protection::keep_claim(&claim, &pods).or(Some(Action::Wake { after: POD_RECHECK }));
+        let path = Resource::of::<Pod>().path(Some(&key.namespace), None, None);
+        let mut is_used = false;
+        let note = |pod: CachedPod| is_used |= protection::keep_claim(&claim, &[Arc::new(pod)]).is_none();
+        pages::visit(&executor.client, &path, Part::Whole, note).await?;
+        if is_used {
+            action = Some(Action::Wake { after: POD_RECHECK });
+        }
     }
 
     if action.is_none() && context.informers.features.gates().is_on(gates::UNUSED_CLAIMS) {
