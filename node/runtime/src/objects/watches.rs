@@ -7,6 +7,7 @@ use kube::Api;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
+use xebec_api::url::escape;
 use xebec_client::{Cache, ObjectKey, cache::Cached};
 
 use super::{
@@ -90,7 +91,7 @@ impl<K: Cached<Scope = NamespaceResourceScope>> Watches<K> {
     async fn fetch(&self, key: &ObjectKey, limit: Duration) -> Result<Option<Arc<K>>, ObjectError> {
         let what = format!("{} {key}", K::kind(&()).to_lowercase());
         let api = Api::<K>::namespaced(self.client.clone(), &key.namespace);
-        Ok(bounded(&what, limit, api.get_opt(&key.name)).await?.map(Arc::new))
+        Ok(bounded(&what, limit, api.get_opt(&escape(&key.name))).await?.map(Arc::new))
     }
 
     fn register(&self, key: &ObjectKey, pod_uid: &str, changes: watch::Sender<()>) -> Option<Arc<Watch<K>>> {
@@ -137,6 +138,19 @@ mod tests {
 
     use super::*;
     use crate::fake_api::FakeApi;
+
+    #[tokio::test]
+    async fn a_name_from_a_pods_spec_addresses_no_other_object() {
+        let (api, client) = FakeApi::start();
+        let path = "/api/v1/namespaces/d/configmaps/a".to_owned();
+        api.lock().objects.insert(path, serde_json::json!({"metadata": {"name": "a"}}));
+        let watches = Watches::<ConfigMap>::new(client.clone(), client);
+
+        for (name, exists) in [("a", true), ("a?b", false), ("a b", false)] {
+            let found = watches.fetch(&ObjectKey::new("d", name), REQUEST_TIMEOUT).await.unwrap();
+            assert_eq!(found.is_some(), exists, "{name}");
+        }
+    }
 
     #[tokio::test]
     async fn only_the_first_watches_share_the_agents_connection() {
