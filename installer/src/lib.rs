@@ -19,6 +19,7 @@ pub mod machine;
 pub mod maintenance;
 mod manifests;
 mod node_upgrades;
+mod pages;
 pub mod provision;
 mod role;
 #[cfg(test)]

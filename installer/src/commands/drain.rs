@@ -3,12 +3,16 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Result, bail, ensure};
-use k8s_openapi::api::core::v1::Pod;
-use kube::{Api, Client, ResourceExt as _, api::ListParams};
+use k8s_openapi::api::core::v1::{Pod, PodSpec};
+use kube::{
+    Api, Client, ResourceExt as _,
+    api::{ListParams, ObjectMeta},
+};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::output::one_line;
+use crate::pages;
 
 const POLL: Duration = Duration::from_secs(2);
 
@@ -45,7 +49,14 @@ pub(super) async fn pods_to_evict(client: &Client, node: &str, force: bool) -> R
 
 async fn running_on(client: &Client, node: &str) -> Result<Vec<Pod>> {
     let selector = format!("spec.nodeName={node},status.phase!=Succeeded,status.phase!=Failed");
-    Ok(Api::<Pod>::all(client.clone()).list(&ListParams::default().fields(&selector)).await?.items)
+    let keep = |pod: Pod| Some(without_containers(pod));
+    pages::list(Api::<Pod>::all(client.clone()), ListParams::default().fields(&selector), keep).await
+}
+
+/// A drain reads only a pod's metadata and volumes.
+fn without_containers(pod: Pod) -> Pod {
+    let spec = pod.spec.map(|spec| PodSpec { volumes: spec.volumes, ..PodSpec::default() });
+    Pod { metadata: ObjectMeta { managed_fields: None, ..pod.metadata }, spec, status: None }
 }
 
 fn select(mut pods: Vec<Pod>, force: bool) -> Result<Vec<Pod>> {

@@ -23,6 +23,7 @@ use crate::{
     endpoint::Endpoint,
     files,
     machine::{Machine, shared_config, store_client::StoreClient},
+    pages,
     wait::within,
 };
 
@@ -154,9 +155,9 @@ async fn is_bound(machine: &Machine, user: &str) -> Result<bool> {
     let is_named = |subjects: &Option<Vec<Subject>>| subjects.iter().flatten().any(|subject| subject.name == user);
 
     let in_cluster = Api::<ClusterRoleBinding>::all(client.clone()).list(&ListParams::default()).await?;
-    let in_namespaces = Api::<RoleBinding>::all(client).list(&ListParams::default()).await?;
-    Ok(in_cluster.iter().any(|binding| is_named(&binding.subjects))
-        || in_namespaces.iter().any(|binding| is_named(&binding.subjects)))
+    let if_named = |binding: RoleBinding| is_named(&binding.subjects).then_some(());
+    let in_namespaces = pages::list(Api::<RoleBinding>::all(client), ListParams::default(), if_named).await?;
+    Ok(in_cluster.iter().any(|binding| is_named(&binding.subjects)) || !in_namespaces.is_empty())
 }
 
 /// Those of a PEM file, or that of a kubeconfig's one user.

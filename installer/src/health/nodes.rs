@@ -18,6 +18,8 @@ use xebec_installer_core::{
 };
 use xebec_node_core::self_check;
 
+use crate::pages;
+
 /// More than an agent reports. The annotation is whatever the node has written.
 const FAILURES_MAX: usize = 16;
 /// Time in which a node that joins gets its pod range, and its runtime reads the CNI configuration.
@@ -124,11 +126,10 @@ fn pressed(node: &Node) -> Option<PressedNode> {
 
 async fn add_stateful_pods(client: &Client, node: &mut UnreadyNode) -> Result<()> {
     let selector = format!("spec.nodeName={},status.phase!=Succeeded,status.phase!=Failed", node.name);
-    let pods = Api::<Pod>::all(client.clone()).list(&ListParams::default().fields(&selector)).await?;
-
-    let stateful = pods.iter().filter(|pod| is_stateful(pod));
+    let if_stateful =
+        |pod: Pod| is_stateful(&pod).then(|| format!("{}/{}", pod.namespace().unwrap_or_default(), pod.name_any()));
     node.stateful_pods =
-        stateful.map(|pod| format!("{}/{}", pod.namespace().unwrap_or_default(), pod.name_any())).collect();
+        pages::list(Api::<Pod>::all(client.clone()), ListParams::default().fields(&selector), if_stateful).await?;
     Ok(())
 }
 

@@ -33,6 +33,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// For a TCP connection, which the peer's kernel accepts however busy the member is.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const KEYS_PER_PAGE: i64 = 50;
+/// A page ends at this size, except at a member of release 0.4.
+const PAGE_BYTES: usize = 8 << 20;
 /// A page of the largest values.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
@@ -107,7 +109,10 @@ impl StoreClient {
         let mut request = RangeRequest { limit: KEYS_PER_PAGE, ..below(prefix) };
 
         loop {
-            let page = self.reply(client.range(request.clone()).await)?;
+            let mut bounded = tonic::Request::new(request.clone());
+            bounded.metadata_mut().insert(xebec_proto::PAGE_BYTES_METADATA, PAGE_BYTES.into());
+
+            let page = self.reply(client.range(bounded).await)?;
             for pair in &page.kvs {
                 visit(String::from_utf8_lossy(&pair.key[prefix.len()..]).into_owned(), &pair.value)?;
             }
