@@ -22,6 +22,8 @@ const METADATA_LIST: &str = "application/json;as=PartialObjectMetadataList;v=v1;
 const PAGE_OBJECTS: usize = 500;
 /// Objects of one collection.
 const OBJECTS_MAX: usize = 200_000;
+/// Text that one collection keeps of them, in bytes.
+const TEXT_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Lifetime of a watch of up to one page of objects, in seconds. The list after it renews the ages in a Table's cells.
 const SMALL_WATCH_SECONDS: u32 = 60;
 const LARGE_WATCH_SECONDS: u32 = 600;
@@ -38,12 +40,26 @@ pub trait Item: Send + Sync + 'static {
 
     /// From an object, or from a Table's row.
     fn of(value: Value) -> Self;
+
+    /// Of the text that it keeps; 0 for a summary, which only the number of objects bounds.
+    fn text_bytes(&self) -> usize {
+        0
+    }
 }
 
 impl Item for Value {
     fn of(mut object: Value) -> Self {
         meta::remove(&mut object, &["metadata", "managedFields"]);
         object
+    }
+
+    fn text_bytes(&self) -> usize {
+        match self {
+            Self::String(text) => text.len(),
+            Self::Array(items) => items.iter().map(Item::text_bytes).sum(),
+            Self::Object(fields) => fields.iter().map(|(name, value)| name.len() + value.text_bytes()).sum(),
+            Self::Null | Self::Bool(_) | Self::Number(_) => size_of::<u64>(),
+        }
     }
 }
 
@@ -52,6 +68,11 @@ impl Item for Row {
 
     fn of(row: Value) -> Self {
         Self::new(&row)
+    }
+
+    /// Its filter text repeats the cells.
+    fn text_bytes(&self) -> usize {
+        2 * self.cells.iter().map(String::len).sum::<usize>()
     }
 }
 
@@ -96,17 +117,18 @@ pub struct Collection<T> {
     /// A Table's columns.
     pub columns: Arc<[Column]>,
     items: OrdMap<(String, String), Arc<T>>,
+    text_bytes: usize,
 }
 
 impl<T> Clone for Collection<T> {
     fn clone(&self) -> Self {
-        Self { columns: self.columns.clone(), items: self.items.clone() }
+        Self { columns: self.columns.clone(), items: self.items.clone(), text_bytes: self.text_bytes }
     }
 }
 
 impl<T> Default for Collection<T> {
     fn default() -> Self {
-        Self { columns: Arc::default(), items: OrdMap::new() }
+        Self { columns: Arc::default(), items: OrdMap::new(), text_bytes: 0 }
     }
 }
 
@@ -137,15 +159,22 @@ impl<T: Item> Collection<T> {
         for entry in entries {
             let object = if is_table { &entry["object"] } else { &entry };
             let key = (meta::namespace(object).to_owned(), meta::name(object).to_owned());
-            if is_deleted {
-                self.items.remove(&key);
+            let replaced = if is_deleted {
+                self.items.remove(&key)
             } else {
-                self.items.insert(key, Arc::new(T::of(entry)));
-            }
+                let item = T::of(entry);
+                self.text_bytes += item.text_bytes();
+                self.items.insert(key, Arc::new(item))
+            };
+            self.text_bytes -= replaced.map_or(0, |item| item.text_bytes());
         }
 
         if self.items.len() > OBJECTS_MAX {
             return Err(ApiError::rejected(413, format!("more than {OBJECTS_MAX} objects; choose a namespace")));
+        }
+        if self.text_bytes > TEXT_BYTES_MAX {
+            let mib = TEXT_BYTES_MAX >> 20;
+            return Err(ApiError::rejected(413, format!("the objects have more than {mib} MiB; choose a namespace")));
         }
         Ok(())
     }
@@ -229,4 +258,35 @@ async fn watch<T: Item>(
         publisher.publish(collection.clone());
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    struct Large;
+
+    impl Item for Large {
+        fn of(_: Value) -> Self {
+            Self
+        }
+
+        fn text_bytes(&self) -> usize {
+            TEXT_BYTES_MAX / 2
+        }
+    }
+
+    #[test]
+    fn a_collection_is_bounded_by_the_bytes_that_it_holds_now() {
+        let object = |name: &str| json!({"metadata": {"name": name}});
+        let mut collection = Collection::<Large>::default();
+        for (name, is_deleted) in [("a", false), ("b", false), ("b", false), ("a", true), ("c", false)] {
+            collection.apply(object(name), false, is_deleted).unwrap();
+        }
+
+        assert_eq!(collection.apply(object("d"), false, false).unwrap_err().code(), 413);
+        assert_eq!(object("abc").text_bytes(), "metadatanameabc".len());
+    }
 }
