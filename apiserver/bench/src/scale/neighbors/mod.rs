@@ -18,7 +18,7 @@ use xebec_api::Release;
 use xebec_client::Connection;
 
 use super::{
-    cluster::{Cluster, RBAC},
+    cluster::{Cluster, PING_TIMEOUT, RBAC},
     masters,
 };
 use crate::{
@@ -142,7 +142,7 @@ impl Benchmark<'_> {
             })
             .await?;
         }
-        connect(&kubeconfig, servers).await
+        Ok(connect(&kubeconfig, servers).await?.with_ping_timeout(PING_TIMEOUT))
     }
 
     async fn run_phase(&mut self, phase: Phase, bystanders: &Bystanders<'_>, caps: &[MemoryCap]) -> Result<Outcome> {
