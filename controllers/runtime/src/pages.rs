@@ -23,11 +23,21 @@ pub(crate) async fn visit<T: DeserializeOwned>(
     part: Part,
     mut visitor: impl FnMut(T),
 ) -> Result<(), kube::Error> {
+    visit_values(client, path, part, |item| serde_json::from_value::<T>(item).map(&mut visitor)).await
+}
+
+/// As [`visit`], without decoding the objects again: `from_value` gives some keys of a tenant's maps a meaning of its own.
+pub(crate) async fn visit_values(
+    client: &Client,
+    path: &str,
+    part: Part,
+    mut visitor: impl FnMut(Value) -> Result<(), serde_json::Error>,
+) -> Result<(), kube::Error> {
     let first = format!("{path}?limit={LIST_PAGE_OBJECTS}");
     let mut page = read(client, &first, part).await?;
     loop {
         for item in take_items(&mut page) {
-            visitor(serde_json::from_value(item).map_err(kube::Error::SerdeError)?);
+            visitor(item).map_err(kube::Error::SerdeError)?;
         }
 
         let token = meta::str_at(&page, &["metadata", "continue"]);

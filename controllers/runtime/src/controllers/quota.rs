@@ -154,7 +154,11 @@ async fn find(client: &kube::Client, path: &str, resource: &GroupResource, need:
     }
 
     let mut objects = Vec::new();
-    pages::visit(client, path, Part::Whole, |object: Value| objects.push(without_content(resource, object))).await?;
+    let keep = |object: Value| {
+        objects.push(without_content(resource, object));
+        Ok(())
+    };
+    pages::visit_values(client, path, Part::Whole, keep).await?;
     Ok(Found::Objects(objects))
 }
 
