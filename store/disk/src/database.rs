@@ -6,12 +6,14 @@ use std::ptr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rocksdb::{
     AsRawPtr, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBRawIteratorWithThreadMode, ErrorKind, FlushOptions,
     IteratorMode, ReadOptions, ReadTier, WaitForCompactOptions, WriteBatch, WriteOptions,
 };
 
 use crate::DiskError;
+use crate::changed_keys::ChangedKeys;
 use crate::count_index::CountIndex;
 use crate::counts::Counts;
 use crate::damage::Damage;
@@ -39,6 +41,7 @@ pub(crate) struct Database {
     value_cache: ValueCache,
     counts: Counts,
     count_index: CountIndex,
+    changed_keys: Mutex<ChangedKeys>,
     damage: Damage,
     /// `None` only while dropping.
     db: Option<DB>,
@@ -88,6 +91,7 @@ impl Database {
             value_cache: ValueCache::new(),
             counts: Counts::default(),
             count_index: CountIndex::default(),
+            changed_keys: Mutex::default(),
             damage: Damage::default(),
             db: Some(db),
         }
@@ -106,6 +110,11 @@ impl Database {
     /// The index of key counts per block.
     pub(crate) fn count_index(&self) -> &CountIndex {
         &self.count_index
+    }
+
+    /// The keys of the revisions that watchers have read.
+    pub(crate) fn changed_keys(&self) -> &Mutex<ChangedKeys> {
+        &self.changed_keys
     }
 
     /// Corruption detected in its files.

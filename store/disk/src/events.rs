@@ -3,6 +3,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use xebec_store_core::{Event, EventKind, KeyRange, KeyValue, ReadView, Revision, RevisionEvents};
 
+use crate::changed_keys::{Unchanged, skip_unchanged};
 use crate::encoding::{self, Change, Malformed};
 use crate::options::Column;
 use crate::{DiskError, Keyspace, View};
@@ -53,6 +54,10 @@ impl Keyspace {
 
         let to = to.min(view.current_revision());
         let mut iterator = view.iterate(Column::ByRevision, Some(encoding::revision_key(to.next(), 0).to_vec()));
+        let from = match skip_unchanged(&view, &mut iterator, from, to, range)? {
+            Unchanged::Before(revision) => revision,
+            Unchanged::Through(through) => return Ok(CatchUp::Events { events: Vec::new(), through }),
+        };
         iterator.seek(encoding::revision_key(from, 0));
 
         let mut gathered = EventCollector { events: Vec::new(), open: Vec::new(), bytes: 0 };

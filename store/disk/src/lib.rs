@@ -28,6 +28,7 @@
 mod auth;
 mod batch;
 mod cache_only;
+mod changed_keys;
 mod checkpoint;
 mod compaction;
 mod compaction_listener;
