@@ -2,7 +2,7 @@
 
 use std::{error::Error, future::poll_fn, io, time::Duration};
 
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use xebec_store_core::{AlarmKind, ReadView};
 use xebec_store_disk::{COMPACTION_STEP_EVENTS_MAX, CompactionStep};
 
@@ -33,6 +33,9 @@ const CLEANED_VERSIONS_FLUSHED: u64 = 10_000;
 const COUNTING_REST: Duration = Duration::from_millis(10);
 /// Timeout for making the keyspace durable.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long a leader keeps the entries that a follower lacks: enough for a restart. While large values are rewritten in a loop, the
+/// usual retention lasts less than a second, and the history grows as fast as a snapshot of it could be sent.
+const FOLLOWER_WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// Purges the Raft log, removes compacted versions and maintains the count index.
 #[derive(Clone)]
@@ -43,8 +46,15 @@ pub(crate) struct GarbageCollector {
 impl GarbageCollector {
     /// Makes the keyspace durable and purges the log, when the log has grown.
     pub async fn purge_log(self) {
+        let mut follower_wait = FollowerWait::default();
+        let mut waits_until = None;
         loop {
-            self.node.machine().log_grown.notified().await;
+            let grown = self.node.machine().log_grown.notified();
+            match waits_until {
+                Some(until) => timeout_at(until, grown).await.unwrap_or_default(),
+                None => grown.await,
+            }
+
             let applied = *self.node.feed().applied().borrow();
             if self.node.raft().trigger().snapshot().await.is_err() {
                 return;
@@ -58,10 +68,13 @@ impl GarbageCollector {
             let retention = &self.node.machine().retention;
             let alarms = self.node.machine().keyspace.view().alarms();
             let is_short = alarms.iter().any(|alarm| alarm.kind == AlarmKind::NoSpace);
-            let kept_bytes = match self.node.counts().snapshots_sending.get() {
-                1.. if !is_short => retention.log_kept_sending_bytes,
-                _ => retention.log_kept_bytes,
-            };
+
+            let is_behind = !retention.is_for_small_disk()
+                && waited.as_ref().is_ok_and(|metrics| self.would_need_snapshot(metrics));
+            waits_until = follower_wait.until(is_behind, Instant::now());
+            let is_needed = waits_until.is_some() || self.node.counts().snapshots_sending.get() > 0;
+            let kept_bytes =
+                if is_needed && !is_short { retention.log_kept_sending_bytes } else { retention.log_kept_bytes };
 
             match (waited, self.node.machine().log.purgeable(kept_bytes)) {
                 (Ok(_), Some(upto)) => {
@@ -73,6 +86,15 @@ impl GarbageCollector {
                 (Err(error), _) => tracing::warn!(%error, "failed to purge the Raft log"),
             }
         }
+    }
+
+    /// Whether this member leads, and a follower would need a snapshot after a usual purge.
+    fn would_need_snapshot(&self, metrics: &openraft::RaftMetrics<TypeConfig>) -> bool {
+        let machine = self.node.machine();
+        let Some(upto) = machine.log.purgeable(machine.retention.log_kept_bytes) else { return false };
+
+        let mut matched = metrics.replication.iter().flat_map(|by_member| by_member.values());
+        matched.any(|last| last.as_ref().is_none_or(|last| last.index < upto))
     }
 
     /// Requests a keyspace flush and a log purge, to free disk space.
@@ -188,6 +210,18 @@ impl GarbageCollector {
     }
 }
 
+/// The end of the wait for followers, counted from when one was first found behind.
+#[derive(Default)]
+struct FollowerWait(Option<Instant>);
+
+impl FollowerWait {
+    /// Until when the log is kept for them; `None` if it is not.
+    fn until(&mut self, is_behind: bool, now: Instant) -> Option<Instant> {
+        self.0 = is_behind.then_some(self.0.unwrap_or(now + FOLLOWER_WAIT_MAX));
+        self.0.filter(|until| now < *until)
+    }
+}
+
 /// The pace of removal. It never slows before the backlog is gone. A pace proportional to the remainder would have to
 /// start several times faster, and write latency suffers from the peak.
 struct Pace {
@@ -212,6 +246,19 @@ impl Pace {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_follower_is_waited_for_once_until_it_has_caught_up() {
+        let start = Instant::now();
+        let mut wait = FollowerWait::default();
+        let mut until = |is_behind: bool, second: u64| {
+            wait.until(is_behind, start + Duration::from_secs(second)).map(|end| (end - start).as_secs())
+        };
+
+        assert_eq!([until(false, 0), until(true, 1), until(true, 20)], [None, Some(21), Some(21)]);
+        assert_eq!([until(true, 21), until(true, 90)], [None, None]);
+        assert_eq!([until(false, 91), until(true, 92)], [None, Some(112)]);
+    }
 
     fn period(pace: &mut Pace, revisions: u64, changes: usize) -> Duration {
         pace.keep_up_with(revisions);

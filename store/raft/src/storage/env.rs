@@ -35,7 +35,7 @@ pub struct Retention {
     pub snapshot_bytes: u64,
     /// Bytes of log kept for followers that lag a little.
     pub log_kept_bytes: u64,
-    /// The same while a snapshot is sent to one of them.
+    /// The same while a snapshot is sent to one of them, and while one that has just fallen behind is waited for.
     pub log_kept_sending_bytes: u64,
     /// Bytes of one log segment.
     pub segment_bytes_max: u64,
@@ -61,6 +61,11 @@ impl Default for Retention {
 }
 
 impl Retention {
+    /// Whether the limits are reduced to fit the disk.
+    pub(crate) fn is_for_small_disk(&self) -> bool {
+        self.log_kept_bytes < LOG_KEPT_BYTES
+    }
+
     /// The default limits, reduced for a small disk.
     fn on_disk(disk_bytes: u64) -> Self {
         let usual = Self::default();

@@ -40,7 +40,7 @@ fn load(cluster: &Cluster, at: usize) -> (watch::Sender<bool>, tokio::task::Join
     (stop, work)
 }
 
-/// Waits until the member has purged the start of its log, so that a lagging follower needs a snapshot.
+/// Waits until the member has purged the start of its log, so that a lagging follower needs a snapshot. A leader first waits for it.
 async fn purged(cluster: &Cluster, number: usize) {
     let log = cluster.data_dir(number).join("member/log");
     wait_for("the log to be shortened", || async {
