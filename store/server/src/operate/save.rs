@@ -13,6 +13,8 @@ use super::{ClientFlags, OperateError, client::refused, io_error};
 
 /// Message size limit; servers send 32 KiB.
 const MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The file is synced after so many bytes. On a member's disk, the log's syncs would wait for gigabytes that are written at once.
+const UNSYNCED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Saves a snapshot, and verifies its checksum before renaming it into place.
 pub(super) async fn save(path: &Path, client: &ClientFlags) -> Result<(), OperateError> {
@@ -38,9 +40,16 @@ pub(super) async fn download(path: &Path, client: &ClientFlags) -> Result<String
     let mut stream = answer.map_err(|status| refused(&endpoint, status))?.into_inner();
     let (unfinished, mut file) = Unfinished::create(path)?;
     let mut version = String::new();
+    let mut unsynced_bytes = 0;
     while let Some(part) = stream.message().await.map_err(|status| refused(&endpoint, status))? {
         file.write_all(&part.blob).map_err(io_error(&unfinished.0))?;
         version = part.version;
+
+        unsynced_bytes += part.blob.len();
+        if unsynced_bytes >= UNSYNCED_BYTES_MAX {
+            file.sync_data().map_err(io_error(&unfinished.0))?;
+            unsynced_bytes = 0;
+        }
     }
     unfinished.finish(file, path)?;
     Ok(version)
