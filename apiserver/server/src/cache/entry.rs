@@ -301,8 +301,13 @@ impl Event {
 
     /// The size that the event counts for in the window and in a batch; it never changes.
     pub(super) fn size_bytes(&self) -> usize {
-        let object = self.current.as_ref().or(self.previous.as_ref());
-        object.map_or(0, |entry| entry.size_bytes()) + self.key.len() + EVENT_OVERHEAD_BYTES
+        let object_bytes = match (&self.current, &self.previous) {
+            (Some(current), _) => current.size_bytes(),
+            // Its watchers get a copy.
+            (None, Some(previous)) => 2 * previous.size_bytes(),
+            (None, None) => 0,
+        };
+        object_bytes + self.key.len() + EVENT_OVERHEAD_BYTES
     }
 }
 

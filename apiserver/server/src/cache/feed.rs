@@ -1,7 +1,7 @@
 //! Filling a cache from the store and following its changes.
 
 use super::recent_json::RECENT_JSON;
-use super::{Cache, Event, Snapshot, projection};
+use super::{Cache, Event, PROGRESS_INTERVAL, Snapshot, projection};
 use crate::store::{Store, StoreError, StoreEvent, StoreWatch, WatchItem, prefix_end};
 use crate::ticks::until_tick;
 use bytes::Bytes;
@@ -15,6 +15,8 @@ use xebec_failpoints::{Failpoint, is_enabled};
 const PAGE_KEYS: i64 = 500;
 /// A cache starts this many revisions in the past, so that watchers which come from another API server can resume.
 pub(super) const HISTORY_REVISIONS: i64 = 1000;
+/// It starts in the present if its own changes since then are larger. Its readers would wait for a replay that its window drops.
+pub(super) const HISTORY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Pause after a failure.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Pause before reading again a collection in which an object cannot be decrypted.
@@ -103,7 +105,8 @@ pub(super) async fn fill(cache: &Cache, store: &Store, history: i64) -> Result<(
     let exact = store.has_exact_progress().await?;
     cache.exact.store(exact, Ordering::Release);
     // Without reliable progress notifications the end of the replay could not be detected.
-    let past = if exact { (now - history).max(1) } else { now };
+    let past = (now - history).max(1);
+    let past = if exact && past < now && is_quick_to_replay(cache, store, past).await { past } else { now };
     let (snapshot, revision) = match read_all(cache, store, past).await {
         Err(StoreError::Compacted | StoreError::Encryption(_)) => read_all(cache, store, now).await?,
         other => other?,
@@ -115,6 +118,29 @@ pub(super) async fn fill(cache: &Cache, store: &Store, history: i64) -> Result<(
     Ok(())
 }
 
+/// Whether the store has the changes since `past`, within [`HISTORY_BYTES_MAX`] and the time of one attempt.
+async fn is_quick_to_replay(cache: &Cache, store: &Store, past: i64) -> bool {
+    let replay = async {
+        let Ok(mut watch) = store.watch(&cache.source.prefix, past).await else { return false };
+
+        let mut bytes = 0;
+        while bytes <= HISTORY_BYTES_MAX {
+            // Again and again, since etcd ignores it while the watch is behind.
+            watch.request_progress();
+            match tokio::time::timeout(PROGRESS_INTERVAL, watch.next()).await {
+                Ok(Ok(WatchItem::Progress(_))) => return true,
+                Ok(Ok(WatchItem::Events(events))) => {
+                    bytes += events.iter().map(|event| event.kv.value.len()).sum::<usize>();
+                }
+                Ok(Ok(WatchItem::Compacted) | Err(_)) => return false,
+                Err(_) => {}
+            }
+        }
+        false
+    };
+    tokio::time::timeout(store.timeouts.attempt(), replay).await.unwrap_or(false)
+}
+
 async fn read_all(cache: &Cache, store: &Store, revision: i64) -> Result<(Snapshot, i64), StoreError> {
     let mut snapshot = Snapshot::default();
     let end = prefix_end(cache.source.prefix.as_bytes());
@@ -123,7 +149,10 @@ async fn read_all(cache: &Cache, store: &Store, revision: i64) -> Result<(Snapsh
         let page = store.list(&start, &end, PAGE_KEYS, revision).await?;
         for kv in &page.kvs {
             let Some(key) = key_of(cache, &kv.key) else { continue };
-            if let Some(entry) = decode(cache, &key, &kv.value, kv.mod_revision) {
+
+            // A cache that is filled again must not hold its collection twice.
+            let unchanged = cache.get(&key).filter(|entry| entry.is_of(kv));
+            if let Some(entry) = unchanged.or_else(|| decode(cache, &key, &kv.value, kv.mod_revision)) {
                 snapshot.insert(key, entry);
             }
         }

@@ -199,6 +199,11 @@ impl Cache {
         failure.as_ref().filter(|(since, _)| since.elapsed() >= FILL_FAILURES_MIN).map(|(_, error)| error.clone())
     }
 
+    /// Whether the last attempt to fill it has failed.
+    pub(crate) fn has_failed_to_fill(&self) -> bool {
+        self.decryption_error().is_some() || self.fill_failure.lock().is_some()
+    }
+
     fn record_fill_error(&self, error: String) {
         let mut failure = self.fill_failure.lock();
         let since = failure.as_ref().map_or_else(Instant::now, |(since, _)| *since);

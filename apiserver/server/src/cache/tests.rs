@@ -68,6 +68,22 @@ async fn a_resumed_watch_is_not_taken_for_a_broken_one_while_nothing_is_written(
 }
 
 #[tokio::test]
+async fn a_cache_starts_in_the_present_if_its_history_is_large() {
+    let (_running, store) = RunningStore::start().await;
+    let value = Bytes::from(vec![b'x'; 1 << 20]);
+    for _ in 0..=feed::HISTORY_BYTES_MAX / value.len() {
+        let puts = vec![("/r/pods/a/x".to_owned(), value.clone())];
+        store.commit(&Txn { puts, ..Txn::default() }).await.expect("a response");
+    }
+
+    let cache = Cache::new(Source { prefix: "/r/pods/".into(), decode: decode() });
+    feed::fill(&cache, &store, feed::HISTORY_REVISIONS).await.expect("filled");
+
+    assert!(cache.has_reached(store.current_revision().await.expect("a response")));
+    assert_eq!(cache.snapshot().0.len(), 1);
+}
+
+#[tokio::test]
 async fn a_cache_begins_anew_when_the_store_was_restored() {
     let (mut running, store) = RunningStore::start().await;
     let stop = CancellationToken::new();

@@ -9,14 +9,15 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Events kept at least per resource: large ones only while they are recent, and within this many bytes.
+/// Events kept at least per resource; large ones only while they are recent.
 const WINDOW_EVENTS_MIN: usize = 128;
-const LARGE_EVENTS_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// Bytes of events kept per resource, and for how long: the store's history is no longer either.
 const WINDOW_BYTES: usize = 4 * 1024 * 1024;
 const WINDOW_AGE_MAX: Duration = Duration::from_secs(300);
 /// Younger events are kept up to the size of the collection itself, which is what a watcher would have to list otherwise.
 const RECENT: Duration = Duration::from_secs(30);
+/// The bound of all events of a resource, however few or recent. They keep replaced and deleted objects in memory.
+const RECENT_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// Bytes of events at which a batch is full. A watcher that does not read holds one batch.
 const BATCH_BYTES_MAX: usize = 256 * 1024;
 
@@ -25,10 +26,41 @@ pub(super) type SubscriptionId = (IndexKey, u64);
 
 /// The events that wait for one watcher of an [`IndexKey`].
 struct Subscription {
-    /// Their numbers. It stops growing when the first has left the window, which ends the watch.
+    /// The first of them, up to a batch. A burst of another tenant's large events could push them out of the window at once.
+    held: Vec<Arc<Event>>,
+    held_bytes: usize,
+    /// The numbers of the others. It stops growing when the first has left the window, which ends the watch.
     pending: VecDeque<u64>,
     /// Its value is not used.
     changed: watch::Sender<i64>,
+}
+
+impl Subscription {
+    /// `first` is the number of the window's first event. An event comes twice if its object has the key before and after it.
+    fn add(&mut self, event: &Arc<Event>, number: u64, first: u64) {
+        let is_known =
+            self.pending.back() == Some(&number) || self.held.last().is_some_and(|last| Arc::ptr_eq(last, event));
+        if is_known || self.pending.front().is_some_and(|next| *next < first) {
+            return;
+        }
+
+        if self.pending.is_empty() && self.held_bytes + event.size_bytes() <= BATCH_BYTES_MAX {
+            self.held_bytes += event.size_bytes();
+            self.held.push(Arc::clone(event));
+        } else {
+            self.pending.push_back(number);
+        }
+        self.changed.send_replace(0);
+    }
+
+    /// `revision` is the window's.
+    fn take_held(&mut self, revision: i64) -> Option<Batch> {
+        let last = self.held.last()?.revision;
+        self.held_bytes = 0;
+
+        let revision = if self.pending.is_empty() { revision } else { last };
+        Some(Batch { events: std::mem::take(&mut self.held), revision })
+    }
 }
 
 /// State of one cache. Invariant: `events` holds every change after `oldest` up to `revision`, in order.
@@ -73,6 +105,7 @@ impl Window {
 
     pub(super) fn push(&mut self, event: Event) {
         debug_assert!(event.revision >= self.revision, "events come in order");
+        let event = Arc::new(event);
         let key = Arc::clone(&event.key);
         self.index.update(&key, event.previous.as_deref(), event.current.as_deref());
         match &event.current {
@@ -84,7 +117,7 @@ impl Window {
         self.notify(&event);
         self.pushed.send_replace(event.revision);
         self.events_bytes += event.size_bytes();
-        self.events.push_back((Instant::now(), Arc::new(event)));
+        self.events.push_back((Instant::now(), event));
         self.trim();
     }
 
@@ -92,8 +125,8 @@ impl Window {
     pub(super) fn trim(&mut self) {
         while self.events.len() > WINDOW_EVENTS_MIN || self.events_bytes > WINDOW_BYTES {
             let age_max = if self.events_bytes > WINDOW_BYTES { RECENT } else { WINDOW_AGE_MAX };
-            let bytes_max = if self.events.len() > WINDOW_EVENTS_MIN { WINDOW_BYTES } else { LARGE_EVENTS_BYTES_MAX };
-            let is_over = self.events_bytes > bytes_max.max(self.objects_bytes);
+            let bytes_min = if self.events.len() > WINDOW_EVENTS_MIN { WINDOW_BYTES } else { RECENT_BYTES_MAX };
+            let is_over = self.events_bytes > self.objects_bytes.clamp(bytes_min, RECENT_BYTES_MAX);
             let Some((_, event)) = self.events.pop_front_if(|(at, _)| is_over || at.elapsed() > age_max) else { break };
 
             self.events_bytes -= event.size_bytes();
@@ -102,19 +135,14 @@ impl Window {
         }
     }
 
-    fn notify(&mut self, event: &Event) {
+    fn notify(&mut self, event: &Arc<Event>) {
         if self.subscriptions.is_empty() {
             return;
         }
         let number = self.end();
         for key in event.index_keys() {
-            for Subscription { pending, changed } in
-                self.subscriptions.get_mut(&key).into_iter().flat_map(HashMap::values_mut)
-            {
-                if pending.back() != Some(&number) && pending.front().is_none_or(|next| *next >= self.first) {
-                    pending.push_back(number);
-                    changed.send_replace(0);
-                }
+            for subscription in self.subscriptions.get_mut(&key).into_iter().flat_map(HashMap::values_mut) {
+                subscription.add(event, number, self.first);
             }
         }
     }
@@ -125,7 +153,8 @@ impl Window {
         let pending = if next < self.first { [next].into() } else { (next..self.end()).filter(concerns).collect() };
         let (changed, changes) = watch::channel(0);
         self.last_subscription += 1;
-        self.subscriptions.entry(key).or_default().insert(self.last_subscription, Subscription { pending, changed });
+        let subscription = Subscription { held: Vec::new(), held_bytes: 0, pending, changed };
+        self.subscriptions.entry(key).or_default().insert(self.last_subscription, subscription);
         ((key, self.last_subscription), changes)
     }
 
@@ -135,17 +164,27 @@ impl Window {
         }
     }
 
-    fn pending(&self, (key, id): SubscriptionId) -> Option<&VecDeque<u64>> {
-        Some(&self.subscriptions.get(&key)?.get(&id)?.pending)
+    fn subscription(&self, (key, id): SubscriptionId) -> Option<&Subscription> {
+        self.subscriptions.get(&key)?.get(&id)
+    }
+
+    fn subscription_mut(&mut self, (key, id): SubscriptionId) -> Option<&mut Subscription> {
+        self.subscriptions.get_mut(&key)?.get_mut(&id)
     }
 
     pub(super) fn is_drained(&self, id: SubscriptionId) -> bool {
-        self.pending(id).is_some_and(VecDeque::is_empty)
+        self.subscription(id).is_some_and(|own| own.held.is_empty() && own.pending.is_empty())
     }
 
     pub(super) fn take_subscribed(&mut self, id: SubscriptionId) -> Result<Batch, CursorLost> {
-        let batch = self.collect(self.pending(id).ok_or(CursorLost { oldest: self.oldest })?.iter().copied())?;
-        if let Some(subscription) = self.subscriptions.get_mut(&id.0).and_then(|all| all.get_mut(&id.1)) {
+        let revision = self.revision;
+        if let Some(batch) = self.subscription_mut(id).and_then(|own| own.take_held(revision)) {
+            return Ok(batch);
+        }
+
+        let pending = &self.subscription(id).ok_or(CursorLost { oldest: self.oldest })?.pending;
+        let batch = self.collect(pending.iter().copied())?;
+        if let Some(subscription) = self.subscription_mut(id) {
             subscription.pending.drain(..batch.events.len());
         }
         Ok(batch)
@@ -256,12 +295,28 @@ mod tests {
             put_on(&mut window, "a/x", "n2", revision);
         }
         assert_eq!(revisions(window.take_subscribed(quiet)), [0; 0]);
+        assert_eq!(revisions(window.take_subscribed(unread))[..3], [1, 2, 3]);
         assert!(window.take_subscribed(unread).is_err());
-        assert!(window.pending(unread).unwrap().len() <= window.events.len() + 1);
+        assert!(window.subscription(unread).unwrap().pending.len() <= window.events.len() + 1);
         let late = window.subscribe(IndexKey::node("n1"), 0).0;
         assert!(window.take_subscribed(late).is_err());
         window.reset(Snapshot::default(), 10_000);
         assert!(window.take_subscribed(quiet).is_err() && !window.is_drained(quiet));
+    }
+
+    #[test]
+    fn a_burst_of_other_events_takes_none_from_a_subscription() {
+        let mut window = Window::default();
+        let (id, _changes) = window.subscribe(IndexKey::node("n1"), 0);
+        put_on(&mut window, "a/x", "n1", 1);
+        put_on(&mut window, "a/x", "n1", 2);
+        for revision in 3..10_000 {
+            put_on(&mut window, "b/x", "n2", revision);
+        }
+
+        assert!(window.position_after(2).is_err() && !window.is_drained(id));
+        assert_eq!(revisions(window.take_subscribed(id)), [1, 2]);
+        assert!(window.is_drained(id));
     }
 
     #[tokio::test(start_paused = true)]
@@ -285,7 +340,7 @@ mod tests {
             let previous = window.snapshot.get("a").cloned();
             window.push(Event::new(revision, "a".into(), Some(entry), previous));
         }
-        assert!((LARGE_EVENTS_BYTES_MAX / 2..=LARGE_EVENTS_BYTES_MAX).contains(&window.events_bytes));
+        assert!((RECENT_BYTES_MAX / 2..=RECENT_BYTES_MAX).contains(&window.events_bytes));
 
         tokio::time::advance(RECENT * 2).await;
         window.trim();

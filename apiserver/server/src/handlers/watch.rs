@@ -20,6 +20,8 @@ use xebec_apiserver_core::request::{ListOptions, MediaType, Transform};
 
 /// Time a watcher waits for the cache, or for a revision that is not there yet.
 const CACHE_WAIT: Duration = Duration::from_secs(3);
+/// Further time for a cache that is only slow. How long it takes to fill depends on the objects of all tenants.
+const SLOW_CACHE_WAIT: Duration = Duration::from_secs(30);
 
 /// Decrements the gauge of open watches when the watch closes.
 struct WatchGaugeGuard(Gauge);
@@ -42,7 +44,7 @@ pub async fn watch(app: &App, request: &ResourceRequest) -> Result<Reply, Status
     let cache = projection::cache_for(request);
     let initial_wanted = options.send_initial_events;
     let synthetic = initial_wanted.unwrap_or(matches!(since, None | Some(0)));
-    wait_for(request, &cache, since, synthetic).await?;
+    stop.run_until_cancelled(wait_for(request, &cache, since, synthetic)).await.ok_or_else(unavailable)??;
 
     let (content_type, framing, encoder) = respond::watch_encoder(request)?;
     debug_assert!(matches!(framing, Framing::JsonLines | Framing::Protobuf));
@@ -136,7 +138,7 @@ fn unavailable() -> Status {
 
 /// Waits until the cache is as new as the watch needs it.
 async fn wait_for(request: &ResourceRequest, cache: &Cache, since: Option<i64>, synthetic: bool) -> Result<(), Status> {
-    if !cache.wait(1, CACHE_WAIT).await {
+    if !cache.wait(1, CACHE_WAIT).await && !wait_if_slow(cache, 1).await {
         return Err(unavailable());
     }
 
@@ -153,7 +155,14 @@ async fn wait_for(request: &ResourceRequest, cache: &Cache, since: Option<i64>, 
     }
 
     let now = request.objects.store.current_revision().await?;
-    if wanted > now { Err(too_large(wanted, now)) } else { Err(unavailable()) }
+    if wanted > now {
+        return Err(too_large(wanted, now));
+    }
+    if cache.is_exact() && wait_if_slow(cache, wanted).await { Ok(()) } else { Err(unavailable()) }
+}
+
+async fn wait_if_slow(cache: &Cache, revision: i64) -> bool {
+    !cache.has_failed_to_fill() && cache.wait(revision, SLOW_CACHE_WAIT).await
 }
 
 fn initial(snapshot: &Snapshot, prefix: &str, filter: &Filter) -> Vec<Arc<Entry>> {
