@@ -3,6 +3,9 @@
 //! Each level has its nominal share of the server's seats. It may also borrow seats that other levels lend and do not
 //! use at that moment. A flow's requests wait in the shortest queue of its hand (shuffle sharding), and a free seat
 //! goes to the queue with the fewest requests executing.
+//!
+//! A queue borrows only while more seats are left to borrow than it has itself. So a flood of long lists leaves a few, and another
+//! flow of its level need not wait for one of those lists to end.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -116,7 +119,7 @@ impl<W> Dispatcher<W> {
         waiter: impl FnOnce() -> W,
         is_waiting: fn(&W) -> bool,
     ) -> Admitted {
-        let has_seat = self.levels.get(level).is_some_and(|level| level.has_seat(self.borrowable_seats()));
+        let borrowable = self.borrowable_seats();
         let name = self.levels.get_key_value(level).map(|(name, _)| Arc::clone(name));
         let (Some(name), Some(level)) = (name, self.levels.get_mut(level)) else { return Admitted::Rejected };
         if level.limits.is_exempt {
@@ -129,6 +132,7 @@ impl<W> Dispatcher<W> {
         let hand = (0..limits.hand).map(|_| (next_random(&mut state) % limits.queues as u64) as usize);
         let index =
             hand.min_by_key(|index| level.queues.get(index).map_or(0, |queue| queue.waiting.len())).unwrap_or(0);
+        let has_seat = level.has_seat(borrowable, level.queues.get(&index).map_or(0, |queue| queue.executing));
         if !has_seat && limits.queue_length == 0 {
             return Admitted::Rejected;
         }
@@ -178,7 +182,7 @@ impl<W> Dispatcher<W> {
         let mut seated = Vec::new();
         loop {
             let borrowable = self.borrowable_seats();
-            let ready = self.levels.iter_mut().filter(|(_, level)| level.has_seat(borrowable) && level.has_waiters());
+            let ready = self.levels.iter_mut().filter(|(_, level)| level.has_seat_for_waiter(borrowable));
             // A level below its own share goes before one that borrows.
             let next = ready.min_by_key(|(_, level)| level.executing.saturating_sub(level.limits.nominal));
             let Some((name, level)) = next else { return seated };
@@ -207,13 +211,15 @@ impl<W> Dispatcher<W> {
 }
 
 impl<W> Level<W> {
-    fn has_seat(&self, borrowable: usize) -> bool {
-        let Limits { is_exempt, nominal, borrowable: limit, .. } = self.limits;
-        is_exempt || self.executing < nominal || (borrowable > 0 && self.executing < nominal + limit)
+    fn has_seat(&self, borrowable: usize, executing_of_queue: usize) -> bool {
+        let Limits { is_exempt, nominal, borrowable: limit, queues, .. } = self.limits;
+        // With one queue, no other flow could take them.
+        let left_for_others = if queues == 1 { 0 } else { executing_of_queue };
+        is_exempt || self.executing < nominal || (borrowable > left_for_others && self.executing < nominal + limit)
     }
 
-    fn has_waiters(&self) -> bool {
-        self.queues.values().any(|queue| !queue.waiting.is_empty())
+    fn has_seat_for_waiter(&self, borrowable: usize) -> bool {
+        self.queues.values().any(|queue| !queue.waiting.is_empty() && self.has_seat(borrowable, queue.executing))
     }
 }
 
@@ -223,8 +229,12 @@ mod tests {
     use super::*;
 
     fn flooded() -> (Dispatcher<&'static str>, Vec<Seat>) {
+        flooded_with(&default_configuration().0)
+    }
+
+    fn flooded_with(levels: &[Value]) -> (Dispatcher<&'static str>, Vec<Seat>) {
         let mut dispatcher = Dispatcher::new(600);
-        dispatcher.configure(&default_configuration().0);
+        dispatcher.configure(levels);
         let mut seats = Vec::new();
         loop {
             match dispatcher.arrive("global-default", 1, || "flood", |_| true) {
@@ -246,8 +256,19 @@ mod tests {
     }
 
     #[test]
+    fn a_flood_leaves_another_flow_of_its_level_a_seat_to_borrow() {
+        let (mut dispatcher, _seats) = flooded();
+        assert!(matches!(dispatcher.arrive("global-default", 2, || "alice", |_| true), Admitted::Seated(_)));
+    }
+
+    #[test]
     fn another_flow_of_a_flooded_level_gets_the_next_seat() {
-        let (mut dispatcher, mut seats) = flooded();
+        let mut levels = default_configuration().0;
+        for limited in levels.iter_mut().filter_map(|level| level["spec"].get_mut("limited")) {
+            limited["borrowingLimitPercent"] = Value::from(0);
+        }
+
+        let (mut dispatcher, mut seats) = flooded_with(&levels);
         // Until each queue of the flood has had its first seat, those queues are as idle as any other.
         for _ in 0..6 {
             assert_eq!(dispatcher.release(seats.pop().expect("a seat")).len(), 1);
