@@ -2,8 +2,9 @@
 //!
 //! A write waits only until the runtime's other tasks have had a turn. Those that have gathered by then, and have the same
 //! credentials and fencing token, go in one request. A write is sent alone if it has no company, or if the server has rejected
-//! the bulk request as unknown, which runs none of its writes. After any other failure no write is sent again: the outcome is as
-//! unknown to each caller as that of a request of its own.
+//! the bulk request as unknown, which runs none of its writes. Any request is sent once more if the server's GOAWAY says that it
+//! was not processed. After any other failure no write is sent again: the outcome is as unknown to each caller as that of a request
+//! of its own.
 
 use bytes::{Bytes, BytesMut};
 use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE};
@@ -14,6 +15,7 @@ use hyper::body::Incoming;
 use hyper_util::client::legacy::Client as HttpClient;
 use kube::client::Body;
 use parking_lot::Mutex;
+use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -60,7 +62,7 @@ struct Batch {
 enum Outcome {
     SendAlone,
     Responded(Response<Bytes>),
-    Failed(Arc<dyn std::error::Error + Send + Sync>),
+    Failed(Arc<dyn Error + Send + Sync>),
 }
 
 impl Pool {
@@ -83,7 +85,19 @@ impl Pool {
                 Outcome::Failed(error) => return Err(Box::new(error)),
             };
         }
-        Ok(self.http.get().request(request).await?.map(Either::Left))
+        Ok(self.round_trip(request).await?.map(Either::Left))
+    }
+
+    /// As client-go, it repeats a request that has crossed the GOAWAY of a server that stops. That goes over a new connection.
+    async fn round_trip(&self, request: Request<Body>) -> Result<Response<Incoming>, BoxError> {
+        let (head, body) = request.into_parts();
+        let copy = body.try_clone().map(|body| Request::from_parts(head.clone(), body));
+
+        let result = self.http.get().request(Request::from_parts(head, body)).await;
+        match (result, copy) {
+            (Err(error), Some(copy)) if is_unprocessed(&error) => Ok(self.http.get().request(copy).await?),
+            (result, _) => Ok(result?),
+        }
     }
 
     fn may_share(&self, request: &Request<Body>) -> bool {
@@ -148,7 +162,7 @@ impl Pool {
     /// Gives each caller its response as that arrives. Returns the outcome for those that got none.
     async fn exchange(&self, batch: &mut Batch) -> Result<Outcome, BoxError> {
         let request = batch.request()?;
-        let (head, mut body) = batch.while_awaited(self.http.get().request(request)).await??.into_parts();
+        let (head, mut body) = batch.while_awaited(self.round_trip(request)).await??.into_parts();
 
         // A server without bulk requests authorizes the path as any other, and most clients may not post to it.
         if matches!(head.status.as_u16(), 403..=405) {
@@ -203,5 +217,41 @@ impl Batch {
         *request.headers_mut() = self.headers.clone();
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(wire::CONTENT_TYPE));
         Ok(request)
+    }
+}
+
+/// Whether a request came after the last one that a graceful GOAWAY has accepted (RFC 9113, section 6.8).
+fn is_unprocessed(error: &(dyn Error + 'static)) -> bool {
+    std::iter::successors(Some(error), |&error| error.source())
+        .filter_map(|cause| cause.downcast_ref::<h2::Error>())
+        .any(|cause| cause.is_go_away() && cause.is_remote() && cause.reason() == Some(h2::Reason::NO_ERROR))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt as _;
+
+    use super::*;
+
+    /// The error of the request with the stream ID 1, if the server sends GOAWAY and closes the connection.
+    async fn error_after_goaway(last_stream_id: u8) -> h2::Error {
+        let (client, mut server) = tokio::io::duplex(4096);
+        let (mut requests, connection) = h2::client::handshake(client).await.unwrap();
+        let (response, _) = requests.send_request(Request::get("https://a/").body(()).unwrap(), true).unwrap();
+
+        let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+        let goaway = [0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, last_stream_id, 0, 0, 0, 0];
+        server.write_all(&settings).await.unwrap();
+        server.write_all(&goaway).await.unwrap();
+        server.shutdown().await.unwrap();
+
+        tokio::spawn(connection);
+        response.await.unwrap_err()
+    }
+
+    #[tokio::test]
+    async fn only_a_request_that_a_goaway_has_left_out_may_be_sent_again() {
+        assert!(is_unprocessed(&error_after_goaway(0).await));
+        assert!(!is_unprocessed(&error_after_goaway(1).await));
     }
 }
