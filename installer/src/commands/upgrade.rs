@@ -28,7 +28,7 @@ use crate::{
         control_plane::{check_reconciling, wait_for_reconciling},
     },
     machine::{
-        Machine,
+        Machine, READY_PATH,
         keys::Keys,
         records::{MASTERS_PREFIX, RESTART_REQUESTS_PREFIX},
         shared_config::{self, Revisions},
@@ -237,7 +237,7 @@ pub(super) async fn restart(machine: &Machine, member: &Member, terms: &Restart<
 
 async fn check_stable(machine: &Machine, member: &Member, run: &str) -> Result<()> {
     tokio::time::sleep(STABLE_MIN).await;
-    machine.get(member.address, "/readyz").await?;
+    machine.get(member.address, READY_PATH).await?;
 
     let report = report_of(machine, member).await?;
     ensure!(run_id(&report) == run, "it keeps restarting");

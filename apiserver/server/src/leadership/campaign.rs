@@ -4,7 +4,8 @@
 //! because a waiting candidate [revokes](super::failure_detector) the lease of a leader that has failed. A candidate whose API
 //! server cannot serve, or whose process hangs, stops renewing, and so gives way, but only if another one is able to take over.
 //! A leader whose store member's disk has stalled resigns, while that member still passes the revocation on. One that is
-//! [starved of CPU](super::starvation) writes its key again, and a candidate with CPU to spare then revokes its lease.
+//! [starved of CPU](super::starvation) writes its key again, and a candidate with CPU to spare then revokes its lease. One whose API
+//! server cannot fill a watch cache that another has filled resigns too.
 
 use super::abandoned::retry_revocation;
 use super::failure_detector::revoke_when_failed;
@@ -43,6 +44,9 @@ const LATE_TICK: Duration = Duration::from_millis(20);
 /// The pause after a starved leader has asked for a successor. It doubles, for a cluster that is starved everywhere.
 const STARVED_PAUSE_MIN: Duration = Duration::from_secs(2);
 const STARVED_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// A campaign that began on a server which lacked a cache does not resign for that sooner. The master that has the cache may have no
+/// candidate, and the others would hand the leadership to each other without doing any work.
+const UNFILLED_CACHE_CAMPAIGN_MIN: Duration = Duration::from_secs(30);
 /// Candidates of one election read at once.
 const CANDIDATES_MAX: i64 = 1000;
 
@@ -74,6 +78,8 @@ pub struct Candidacy {
     pub server: SocketAddr,
     /// Whether this API server can serve the candidate.
     pub store_health: Arc<StoreHealth>,
+    /// Whether another master has filled a watch cache that this API server cannot.
+    pub has_better_peer: Arc<AtomicBool>,
     /// The candidates of this API server's previous process.
     pub abandoned: Arc<AbandonedCandidates>,
     /// This API server's pings of the leaders' hosts.
@@ -162,6 +168,10 @@ struct Candidate<'a> {
 impl Candidate<'_> {
     /// Renews the lease and sends heartbeats, until the client stops reading them or the renewals fail.
     async fn keep_alive(&self, mut renewals: Renewals, lines: &mpsc::Sender<Line>) -> Result<(), StoreError> {
+        let has_better_peer = || self.candidacy.has_better_peer.load(Ordering::Relaxed);
+        let resigns_from =
+            Instant::now() + if has_better_peer() { UNFILLED_CACHE_CAMPAIGN_MIN } else { Duration::ZERO };
+
         let mut ticks = ticks::interval(ALIVE_INTERVAL);
         loop {
             let tick = ticks.tick().await;
@@ -174,6 +184,9 @@ impl Candidate<'_> {
             if leads && self.has_rivals.load(Ordering::Relaxed) {
                 if self.store.depends_on_stalled_disk() {
                     return Err(StoreError::Unavailable("the disk of this master's store member has stalled".into()));
+                }
+                if has_better_peer() && Instant::now() >= resigns_from {
+                    return Err(StoreError::Unavailable("a watch cache fills only on another master".into()));
                 }
                 if tick.elapsed() >= LATE_TICK || age > ALIVE_INTERVAL + LATE_TICK {
                     self.was_late.notify_one();

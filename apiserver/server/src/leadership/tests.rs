@@ -25,6 +25,7 @@ fn candidacy(server: SocketAddr, serving: &CancellationToken) -> Candidacy {
         identity: "candidate".into(),
         server,
         store_health: Arc::new(StoreHealth::new(serving.clone())),
+        has_better_peer: Arc::default(),
         abandoned: Arc::default(),
         packet_loss: Arc::default(),
         starvation: Arc::new(Starvation::fixed(false, false)),
@@ -78,6 +79,25 @@ async fn a_leader_whose_server_cannot_serve_leads_until_another_candidate_can() 
     let mut second = enter(&store, &Candidacy { abandoned: failing.abandoned, ..candidacy(SERVER, &stop) }, &stop);
     assert!(until_leading(&mut second).await.create_revision > fence.create_revision);
     while first.recv().await.expect("it is told") != Line::Lost {}
+    stop.cancel();
+}
+
+#[tokio::test]
+async fn a_leader_whose_server_lacks_a_cache_resigns_once_it_has_a_rival() {
+    let (_running, store) = RunningStore::start().await;
+    let stop = CancellationToken::new();
+    let failing = candidacy(SERVER, &stop);
+    let mut first = enter(&store, &failing, &stop);
+    let fence = until_leading(&mut first).await;
+
+    failing.has_better_peer.store(true, std::sync::atomic::Ordering::Relaxed);
+    for _ in 0..3 {
+        assert_eq!(first.recv().await, Some(Line::Alive));
+    }
+
+    let mut second = enter(&store, &Candidacy { abandoned: failing.abandoned, ..candidacy(SERVER, &stop) }, &stop);
+    while first.recv().await.expect("it is told") != Line::Lost {}
+    assert!(until_leading(&mut second).await.create_revision > fence.create_revision);
     stop.cancel();
 }
 

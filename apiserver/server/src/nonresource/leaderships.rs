@@ -59,6 +59,7 @@ pub async fn leadership(app: &App, user: &User, method: &Method, name: &str, que
         identity: identity.to_owned(),
         server,
         store_health,
+        has_better_peer: Arc::clone(&app.has_better_peer),
         abandoned,
         packet_loss,
         starvation: Arc::clone(&app.starvation),

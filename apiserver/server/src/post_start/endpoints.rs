@@ -2,7 +2,8 @@
 //!
 //! Each master holds a key under `masterleases/` on a lease of a few seconds, as upstream's lease reconciler does (kubernetes
 //! `pkg/controlplane/reconcilers/lease.go`). After each renewal it reconciles the Endpoints and the EndpointSlice with the
-//! remaining keys, so that a failed master is removed, and reads the cluster's Kubernetes version.
+//! remaining keys, so that a failed master is removed, and reads the cluster's Kubernetes version. A master that
+//! [lacks a watch cache](super::cache_report) of another is left out too.
 
 use super::cache_report::CacheReport;
 use super::controller_rights;
@@ -42,6 +43,7 @@ const EMULATED_ANNOTATION: &str = "xebec.io/emulated-version";
 /// The masters whose keys exist.
 #[derive(Debug)]
 struct Masters {
+    /// Without those that are unready for a watch cache.
     addresses: BTreeSet<IpAddr>,
     has_older_release: bool,
     /// Of all but this one.
@@ -244,12 +246,15 @@ async fn leases(objects: &Objects) -> Result<Vec<(String, Value)>, StoreError> {
 
 async fn masters(objects: &Objects, own: IpAddr) -> Result<Masters, StoreError> {
     let leases = leases(objects).await?;
-    let own = own.to_string();
-    let of_others = leases.iter().filter(|(address, _)| *address != own);
+    let reports: Vec<(IpAddr, CacheReport)> =
+        leases.iter().filter_map(|(address, lease)| Some((address.parse().ok()?, CacheReport::read(lease)))).collect();
+
+    let is_ready = |report: &CacheReport| !reports.iter().any(|(_, other)| report.is_worse_than(other));
+    let of_others = reports.iter().filter(|(address, _)| *address != own);
     Ok(Masters {
-        addresses: leases.iter().filter_map(|(address, _)| address.parse().ok()).collect(),
+        addresses: reports.iter().filter(|(_, report)| is_ready(report)).map(|(address, _)| *address).collect(),
         has_older_release: leases.iter().any(|(_, lease)| meta::annotation(lease, RELEASE_ANNOTATION).is_none()),
-        cache_reports: of_others.map(|(_, lease)| CacheReport::read(lease)).collect(),
+        cache_reports: of_others.map(|(_, report)| report.clone()).collect(),
     })
 }
 

@@ -95,7 +95,8 @@ async fn an_object_that_cannot_be_decrypted_fails_every_read_that_should_return_
 async fn a_server_whose_cache_cannot_fill_is_unready_only_while_another_serves_the_resource() {
     let world = World::new();
     let keyless = world.client(&world.server().await, Some("admin"));
-    let flags = [&configure(&world, "keys", &["one"]), "--advertise-address=10.77.0.12"];
+    let keys = configure(&world, "keys", &["one"]);
+    let flags = [keys.as_str(), "--advertise-address=10.77.0.12"];
     let admin = world.client(&world.server_with(&flags).await, Some("admin"));
 
     admin.create(SECRETS, &secret("a")).await;
@@ -103,6 +104,10 @@ async fn a_server_whose_cache_cannot_fill_is_unready_only_while_another_serves_t
     eventually("it is unready", async || keyless.get("/readyz/watch-caches").await.0 != StatusCode::OK).await;
     assert_eq!(keyless.get("/readyz?exclude=watch-caches").await.0, StatusCode::OK);
     assert_eq!(admin.get("/readyz").await.0, StatusCode::OK);
+
+    let endpoints = "/api/v1/namespaces/default/endpoints/kubernetes";
+    let addresses = async || admin.get(endpoints).await.1["subsets"][0]["addresses"].clone();
+    eventually("it is no endpoint", async || addresses().await == json!([{"ip": "10.77.0.12"}])).await;
 
     // Neither server has this key.
     world.store("/registry/secrets/default/z", "k8s:enc:aescbc:v1:lost:0123456789abcdef".into()).await;
