@@ -141,9 +141,9 @@ async fn decide(
         encoded = whole;
     }
 
-    // The updates that remove finalizers are part of a deletion, which must always work.
     let sizes = space::write(stored.bytes.len(), if removes { 0 } else { encoded.len() });
-    if meta::deletion_timestamp(old).is_none() {
+    let is_pod_status = served.descriptor.is("", "Pod") && request.info.subresource == "status";
+    if !space::is_part_of_deletion(old, &new, sizes, is_pod_status) {
         pipeline.space.admit(request, sizes)?;
     }
 
