@@ -41,10 +41,8 @@ pub trait Item: Send + Sync + 'static {
     /// From an object, or from a Table's row.
     fn of(value: Value) -> Self;
 
-    /// Of the text that it keeps; 0 for a summary, which only the number of objects bounds.
-    fn text_bytes(&self) -> usize {
-        0
-    }
+    /// Of the text that it keeps. Names need not count, since the number of objects bounds them.
+    fn text_bytes(&self) -> usize;
 }
 
 impl Item for Value {
@@ -80,11 +78,19 @@ impl Item for PodSummary {
     fn of(pod: Value) -> Self {
         Self::new(&pod)
     }
+
+    fn text_bytes(&self) -> usize {
+        self.free_text_bytes()
+    }
 }
 
 impl Item for PlacedPod {
     fn of(pod: Value) -> Self {
         Self::new(pod)
+    }
+
+    fn text_bytes(&self) -> usize {
+        self.free_text_bytes
     }
 }
 

@@ -61,6 +61,13 @@ impl PodSummary {
         }
     }
 
+    /// Of the text whose length the pod's writer decides.
+    pub fn free_text_bytes(&self) -> usize {
+        let of_state = |state: &State| state.word.len() + state.detail.len();
+        let of_container = |one: &ContainerSummary| one.name.len() + one.image.len() + of_state(&one.state);
+        self.owner.len() + of_state(&self.state) + self.containers.iter().map(of_container).sum::<usize>()
+    }
+
     /// A pod that is still on its way long after its creation needs attention.
     pub fn health(&self, now: Timestamp) -> Health {
         let is_late = self.created.is_some_and(|created| now.as_second() - created.as_second() > START_SECONDS_MAX);

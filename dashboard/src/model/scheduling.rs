@@ -12,16 +12,22 @@ use xebec_scheduler_core::{
 
 use super::{pod::PodSummary, text, usage::Amounts};
 
-/// A pod and its node, as the scheduler sees it; nothing for a pod that holds no resources.
-pub struct PlacedPod(Option<(Arc<PodInfo>, String)>);
+/// A pod as the scheduler sees it.
+pub struct PlacedPod {
+    /// With its node; nothing for a pod that holds no resources.
+    placed: Option<(Arc<PodInfo>, String)>,
+    /// Of its labels and affinities, whose length the pod's writer decides.
+    pub free_text_bytes: usize,
+}
 
 impl PlacedPod {
     /// The field selector for the pods that hold resources.
     pub const FIELDS: &str = "spec.nodeName!=,status.phase!=Succeeded,status.phase!=Failed";
 
     pub fn new(pod: Value) -> Self {
+        let free_text_bytes = pod["metadata"]["labels"].to_string().len() + pod["spec"]["affinity"].to_string().len();
         let pod = serde_json::from_value::<CachedPod>(pod).ok().filter(CachedPod::is_bound);
-        Self(pod.map(|pod| (Arc::new(PodInfo::of(&pod)), pod.node_name)))
+        Self { placed: pod.map(|pod| (Arc::new(PodInfo::of(&pod)), pod.node_name)), free_text_bytes }
     }
 }
 
@@ -59,7 +65,7 @@ impl Cluster {
     }
 
     pub fn place(&mut self, pod: &PlacedPod) {
-        if let Some((pod, node)) = &pod.0 {
+        if let Some((pod, node)) = &pod.placed {
             self.0.place(pod.clone(), node);
         }
     }

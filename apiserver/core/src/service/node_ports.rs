@@ -228,13 +228,19 @@ impl PortBitmap {
     /// What `services` hold: how upstream's repair loop makes the claims when there are none yet, or of another range.
     pub fn of_services<'a>(range: &RangeInclusive<u16>, services: impl IntoIterator<Item = &'a Value>) -> Self {
         let mut bitmap = Self::new(*range.start(), *range.end());
-        // A port outside the range, or held twice, cannot be repaired here.
-        for number in services.into_iter().flat_map(held_ports) {
-            if let Some(slot) = bitmap.slot(number) {
+        for service in services {
+            bitmap.add_held_ports(service);
+        }
+        bitmap
+    }
+
+    /// Claims what one stored Service holds. A port outside the range, or held twice, cannot be repaired here.
+    pub fn add_held_ports(&mut self, service: &Value) {
+        for number in held_ports(service) {
+            if let Some(slot) = self.slot(number) {
                 *slot = true;
             }
         }
-        bitmap
     }
 
     /// Reads upstream's `RangeAllocation`; `None`: it is about another range.

@@ -141,7 +141,7 @@ impl Monitor {
         let objects = &self.pipeline.objects;
         let backend = &self.backend;
         let service = objects.cached("", "services", &backend.service.namespace, &backend.service.name).await?;
-        let slices = objects.all_cached("discovery.k8s.io", "endpointslices", &backend.service.namespace).await?;
+        let slices = objects.cached_slices(&backend.service.namespace, &backend.service.name).await?;
         let checked = check_service(&backend.api_service.lock()["spec"]["service"], service.as_ref(), &slices);
         let document = match checked {
             Ok(()) => self.discovery_document().await,

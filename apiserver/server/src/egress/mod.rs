@@ -190,7 +190,7 @@ impl Egress {
 
     /// The ready endpoints of a Service's port, beginning with a random one.
     pub async fn endpoints(&self, service: &serde_json::Value, port: &str) -> Result<Vec<ServiceEndpoint>, Status> {
-        let slices = self.objects.all_cached("discovery.k8s.io", "endpointslices", meta::namespace(service)).await?;
+        let slices = self.objects.cached_slices(meta::namespace(service), meta::name(service)).await?;
         let mut endpoints = service_endpoints(service, &slices, port)?;
         let first = rand::random_range(0..endpoints.len());
         endpoints.rotate_left(first);

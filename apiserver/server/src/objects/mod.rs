@@ -32,6 +32,8 @@ const DEFINITIONS: (&str, &str) = ("apiextensions.k8s.io", "customresourcedefini
 
 /// Objects read from the store at once.
 const PAGE_OBJECTS: i64 = 500;
+/// What one request decodes of a namespace's cached objects.
+const NAMESPACE_BYTES_MAX: usize = 32 << 20;
 
 /// A stored object.
 #[derive(Clone, Debug)]
@@ -389,7 +391,23 @@ impl Objects {
 
     /// All cached objects of a resource in a namespace (empty: everywhere).
     pub async fn all_cached(&self, group: &str, resource: &str, namespace: &str) -> Result<Vec<Value>, Status> {
-        let served = self.served(group, resource)?;
+        self.cached_where(self.served(group, resource)?, namespace, |_| true).await
+    }
+
+    /// The cached EndpointSlices of a Service.
+    pub async fn cached_slices(&self, namespace: &str, service: &str) -> Result<Vec<Value>, Status> {
+        let is_its =
+            |entry: &Entry| entry.labels.get("kubernetes.io/service-name").and_then(Value::as_str) == Some(service);
+        self.cached_where(self.served("discovery.k8s.io", "endpointslices")?, namespace, is_its).await
+    }
+
+    /// Those of one namespace are bounded, since a tenant decides how large they are.
+    async fn cached_where(
+        &self,
+        served: &Arc<ServedResource>,
+        namespace: &str,
+        is_wanted: impl Fn(&Entry) -> bool,
+    ) -> Result<Vec<Value>, Status> {
         let cache = self.cache(served);
         if !cache.wait(1, FILL_WAIT).await {
             return Err(Status::service_unavailable("the cache is not filled yet").with_retry_after_seconds(1));
@@ -398,16 +416,24 @@ impl Objects {
         let prefix = served.local_prefix(namespace);
         let (snapshot, _) = cache.snapshot();
         let range = snapshot.range(Arc::<str>::from(prefix.as_str())..).take_while(|(key, _)| key.starts_with(&prefix));
-        Ok(range.map(|(_, entry)| served.read(entry)).collect())
+        let entries: Vec<&Entry> = range.map(|(_, entry)| &**entry).filter(|entry| is_wanted(entry)).collect();
+
+        if !namespace.is_empty() && entries.iter().map(|entry| entry.size_bytes()).sum::<usize>() > NAMESPACE_BYTES_MAX
+        {
+            let resource = &served.descriptor.resource;
+            let mib = NAMESPACE_BYTES_MAX >> 20;
+            let message = format!("this needs over {mib} MiB of {resource} in the namespace {namespace}: delete some");
+            return Err(Status::failure(403, "Forbidden", message));
+        }
+        Ok(entries.into_iter().map(|entry| served.read(entry)).collect())
     }
 
-    /// All objects of a resource as the store knows them, at one revision.
-    pub async fn all_stored(&self, group: &str, resource: &str) -> Result<Vec<Value>, Status> {
+    /// Visits all objects of a resource as the store knows them, at one revision.
+    pub async fn visit_stored(&self, group: &str, resource: &str, mut visit: impl FnMut(&Value)) -> Result<(), Status> {
         let served = self.served(group, resource)?;
         let prefix = self.prefix_of(served);
         let mut start = prefix.clone().into_bytes();
         let end = prefix_end(prefix.as_bytes());
-        let mut objects = Vec::new();
         let mut revision = 0;
 
         loop {
@@ -417,13 +443,14 @@ impl Objects {
                 revision = page.revision;
             }
             for kv in &page.kvs {
-                objects.push(self.decode(served, String::new(), kv).await?.object);
+                let stored = self.decode(served, String::new(), kv).await?;
+                visit(&stored.object);
             }
 
             match page.kvs.last() {
                 // The last key's successor.
                 Some(last) if page.more => start = [&last.key[..], &[0]].concat(),
-                _ => return Ok(objects),
+                _ => return Ok(()),
             }
         }
     }

@@ -193,8 +193,10 @@ async fn check_range(
 /// The ranges of the ServiceCIDRs that give out addresses. They are read from the store, so that one which was just created or
 /// deleted through another master counts.
 async fn service_cidrs(request: &ResourceRequest) -> Result<Vec<IpNet>, Status> {
-    let all = request.objects.all_stored("networking.k8s.io", "servicecidrs").await?;
-    Ok(all.iter().flat_map(allocatable_ranges).collect())
+    let mut ranges = Vec::new();
+    let add = |service_cidr: &Value| ranges.extend(allocatable_ranges(service_cidr));
+    request.objects.visit_stored("networking.k8s.io", "servicecidrs", add).await?;
+    Ok(ranges)
 }
 
 /// Gives the Service the addresses that it needs and does not name.

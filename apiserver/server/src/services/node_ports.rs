@@ -37,7 +37,11 @@ impl PortMap {
 
         let claimed = match stored.as_ref().and_then(|object| PortBitmap::from_range_allocation(range, object)) {
             Some(claimed) => claimed,
-            None => PortBitmap::of_services(range, &objects.all_stored("", "services").await?),
+            None => {
+                let mut claimed = PortBitmap::new(*range.start(), *range.end());
+                objects.visit_stored("", "services", |service: &Value| claimed.add_held_ports(service)).await?;
+                claimed
+            }
         };
         Ok(Self { claimed, key, revision, stored, _turn: turn })
     }
