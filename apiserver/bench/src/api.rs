@@ -17,7 +17,7 @@ pub const APPLY: &str = "application/apply-patch+yaml";
 
 /// Pause between two polls of a condition.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Time for which a write is retried, and for which a deletion may last.
+/// Time for which a write is retried, a deletion may last, and a server may be unready.
 const RETRY_MAX: Duration = Duration::from_secs(180);
 
 /// One HTTP/2 connection.
@@ -53,12 +53,7 @@ impl Api {
 
     /// Reads a response to its end, and returns its size.
     pub async fn download(&self, path: &str, accept: &str) -> Result<usize> {
-        let mut body = self.stream(path, accept).await?;
-        let mut size = 0;
-        while let Some(frame) = body.frame().await {
-            size += frame?.data_ref().map_or(0, |data| data.len());
-        }
-        Ok(size)
+        drain(self.stream(path, accept).await?).await
     }
 
     pub async fn get(&self, path: &str) -> Result<Value> {
@@ -85,6 +80,10 @@ impl Api {
 
     /// Deletes an object and waits until it is gone. The garbage collector deletes its dependents.
     pub async fn delete(&self, path: &str) -> Result<()> {
+        self.delete_within(path, RETRY_MAX).await
+    }
+
+    pub async fn delete_within(&self, path: &str, limit: Duration) -> Result<()> {
         let options = r#"{"apiVersion":"v1","kind":"DeleteOptions","propagationPolicy":"Background"}"#;
         let attempt = async || match self.write(Method::DELETE, path, JSON, options.into()).await {
             Err(error) if has_status(&error, StatusCode::NOT_FOUND) => Ok(()),
@@ -97,7 +96,7 @@ impl Api {
             Err(error) => Err(error),
             Ok(_) => Err(Error::msg("it still exists")),
         };
-        until(&format!("{path} is gone"), RETRY_MAX, is_gone).await
+        until(&format!("{path} is gone"), limit, is_gone).await
     }
 
     pub async fn patch(&self, path: &str, content_type: &str, body: String) -> Result<()> {
@@ -106,8 +105,17 @@ impl Api {
 
     pub async fn until_ready(&self) -> Result<()> {
         let is_ready = async || self.download("/readyz", "text/plain").await;
-        until("the API server is ready", Duration::from_secs(60), is_ready).await.map(drop)
+        until("the API server is ready", RETRY_MAX, is_ready).await.map(drop)
     }
+}
+
+/// Reads a body to its end, and returns its size.
+pub async fn drain(mut body: Body) -> Result<usize> {
+    let mut size = 0;
+    while let Some(frame) = body.frame().await {
+        size += frame?.data_ref().map_or(0, |data| data.len());
+    }
+    Ok(size)
 }
 
 pub fn has_status(error: &Error, status: StatusCode) -> bool {

@@ -72,7 +72,7 @@ impl<'a> Bystanders<'a> {
             if !self.is_restarting.get() {
                 let reason =
                     ended.map_or_else(|error| format!("{error:#}"), |_| format!("the watch of {path} has ended"));
-                seen.borrow_mut().cut_watches.push(reason);
+                seen.borrow_mut().cut_watches.push(dated(&reason));
             }
             sleep(PAUSE).await;
         }
@@ -85,7 +85,12 @@ async fn repeat(seen: &RefCell<&mut Seen>, request: impl AsyncFn() -> Result<()>
         let result = request().await;
 
         seen.borrow_mut().latencies.push(sent.elapsed());
-        seen.borrow_mut().errors.extend(result.err().map(|error| format!("{error:#}")));
+        seen.borrow_mut().errors.extend(result.err().map(|error| dated(&format!("{error:#}"))));
         sleep(PAUSE).await;
     }
+}
+
+/// So that it can be found in the masters' logs.
+fn dated(text: &str) -> String {
+    format!("{} {text}", jiff::Timestamp::now().strftime("%T"))
 }

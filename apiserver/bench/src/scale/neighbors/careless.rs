@@ -1,19 +1,28 @@
 //! What the careless tenant does. It needs no more than the role `admin` in its namespace.
 
-use std::{convert::Infallible, fmt, future::pending, time::Duration};
+use std::{
+    convert::Infallible,
+    fmt,
+    future::pending,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
 
 use anyhow::{Result, bail};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use clap::ValueEnum;
 use http::StatusCode;
 use serde_json::{Value, json};
-use tokio::{task::JoinSet, time::sleep};
+use tokio::{runtime::Runtime, time::sleep};
 use xebec_client::Connection;
 use xebec_store_rng::SeededRng;
 
 use super::Flags;
 use crate::{
-    api::{Api, JSON, MERGE, has_status},
+    api::{Api, JSON, MERGE, drain, has_status},
     load::{self, Length},
     objects,
 };
@@ -59,6 +68,33 @@ pub struct Tenant<'a> {
     flags: &'a Flags,
     /// [`LARGE_BYTES`] of text that hardly compresses.
     large: String,
+    pub successes: Successes,
+}
+
+/// The requests of a load that have succeeded. A load of which none does tests nothing.
+#[derive(Clone, Default)]
+pub struct Successes(Arc<AtomicUsize>);
+
+impl Successes {
+    fn note<T>(&self, result: &Result<T>) {
+        self.0.fetch_add(usize::from(result.is_ok()), Ordering::Relaxed);
+    }
+
+    pub fn count(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// Threads for a load, which end when this is dropped. On the bystanders' threads, it would count as their latency.
+struct OwnThreads(Option<Runtime>);
+
+impl Drop for OwnThreads {
+    fn drop(&mut self) {
+        // A runtime must not be dropped inside another.
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
 }
 
 impl<'a> Tenant<'a> {
@@ -66,7 +102,15 @@ impl<'a> Tenant<'a> {
         let mut rng = SeededRng::new(1);
         let bytes: Vec<u8> =
             std::iter::repeat_with(|| rng.next().to_le_bytes()).flatten().take(LARGE_BYTES / 4 * 3).collect();
-        Ok(Self { api: Api(connection.client()?), connection, namespace, flags, large: STANDARD.encode(bytes) })
+        let large = STANDARD.encode(bytes);
+        Ok(Self {
+            api: Api(connection.client()?),
+            connection,
+            namespace,
+            flags,
+            large,
+            successes: Successes::default(),
+        })
     }
 
     /// Creates the phase's objects, all of which must be accepted.
@@ -110,7 +154,8 @@ impl<'a> Tenant<'a> {
             Phase::StalledReaders => {
                 let clients = (0..STALLED_READERS).map(|_| Ok(Api(self.connection.separate().client()?)));
                 let stall = async |api: Api| {
-                    let _unread = api.stream(path, JSON).await;
+                    let unread = api.stream(path, JSON).await;
+                    self.successes.note(&unread);
                     sleep(RELIST_PAUSE).await;
                 };
                 let clients: Vec<_> = clients.collect::<Result<_>>()?;
@@ -119,18 +164,18 @@ impl<'a> Tenant<'a> {
             Phase::HotLoop => {
                 let touch = async |_, number: usize| {
                     let change = json!({"data": {"round": number.to_string()}}).to_string();
-                    self.api.patch(&format!("{path}/object-0"), MERGE, change).await.ok();
+                    self.successes.note(&self.api.patch(&format!("{path}/object-0"), MERGE, change).await);
                 };
                 self.repeat(LARGE_WRITERS, touch).await
             }
             Phase::EventFlood => {
                 self.repeat(SMALL_WRITERS, async |_, number| {
-                    drop(self.api.create(path, self.object(phase, number)).await)
+                    self.successes.note(&self.api.create(path, self.object(phase, number)).await);
                 })
                 .await
             }
             _ => loop {
-                self.api.download(path, JSON).await.ok();
+                self.successes.note(&self.api.download(path, JSON).await);
                 sleep(RELIST_PAUSE).await;
             },
         }
@@ -150,13 +195,19 @@ impl<'a> Tenant<'a> {
     /// Each has a task and a connection of its own, and lists again whenever its watch ends.
     async fn run_informers(&self, phase: Phase) -> Result<Infallible> {
         let path = self.collection(phase);
-        let mut informers = JoinSet::new();
+        let runtime = Runtime::new()?;
+        let handle = runtime.handle().clone();
+        let _threads = OwnThreads(Some(runtime));
+
         for _ in 0..self.flags.informers {
+            // A client has a task too.
+            let _entered = handle.enter();
             let api = Api(self.connection.separate().client()?);
             let path = path.clone();
-            informers.spawn(async move {
+            let successes = self.successes.clone();
+            handle.spawn(async move {
                 loop {
-                    inform(&api, &path, phase).await.ok();
+                    inform(&api, &path, phase, &successes).await.ok();
                     sleep(RETRY_PAUSE).await;
                 }
             });
@@ -218,12 +269,14 @@ fn pending_pod(value: &str) -> Value {
 }
 
 /// The generator decodes no list, so the first kind watches from the present instead of from its list's revision.
-async fn inform(api: &Api, path: &str, phase: Phase) -> Result<()> {
-    let watch = format!("{path}?watch=1&allowWatchBookmarks=true&resourceVersionMatch=NotOlderThan&sendInitialEvents");
-    if phase == Phase::StreamingInformers {
-        return api.download(&format!("{watch}=true"), JSON).await.map(drop);
+async fn inform(api: &Api, path: &str, phase: Phase, successes: &Successes) -> Result<()> {
+    let is_streaming = phase == Phase::StreamingInformers;
+    if !is_streaming {
+        api.download(&format!("{path}?resourceVersion=0&limit=500"), JSON).await?;
     }
 
-    api.download(&format!("{path}?resourceVersion=0&limit=500"), JSON).await?;
-    api.download(&format!("{watch}=false"), JSON).await.map(drop)
+    let watch = format!("{path}?watch=1&allowWatchBookmarks=true&resourceVersionMatch=NotOlderThan");
+    let events = api.stream(&format!("{watch}&sendInitialEvents={is_streaming}"), JSON).await;
+    successes.note(&events);
+    drain(events?).await.map(drop)
 }

@@ -40,6 +40,15 @@ impl MemoryCap {
     pub fn processes_file(&self) -> PathBuf {
         self.0.join("cgroup.procs")
     }
+
+    /// Processes that the kernel has killed in it so far.
+    pub fn oom_kills(&self) -> usize {
+        let count = |file: &str| -> Option<usize> {
+            let text = fs::read_to_string(self.0.join(file)).ok()?;
+            text.lines().find_map(|line| line.strip_prefix("oom_kill "))?.parse().ok()
+        };
+        count("memory.events").or_else(|| count("memory.oom_control")).unwrap_or(0)
+    }
 }
 
 impl Drop for MemoryCap {

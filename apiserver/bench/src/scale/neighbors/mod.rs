@@ -15,7 +15,7 @@ use clap::{Args, ValueEnum as _, value_parser};
 use serde_json::json;
 use tokio::time::sleep;
 use xebec_api::Release;
-use xebec_client::Connection;
+use xebec_client::{ConnectOptions, Connection};
 
 use super::{
     cluster::{Cluster, PING_TIMEOUT, RBAC},
@@ -33,7 +33,24 @@ use memory::{MemoryCap, Peaks};
 
 /// Time for the elections that a restart has caused, and for its clients to connect again.
 const SETTLE: Duration = Duration::from_secs(3);
-const PERMISSIONS_MAX: Duration = Duration::from_secs(60);
+/// For each step between two phases.
+const SETUP_MAX: Duration = Duration::from_secs(60);
+/// A flood leaves as many Events as the machine could create in minutes, and a deletion costs as much as a creation.
+const DELETION_MAX: Duration = Duration::from_secs(600);
+/// Failed requests, and cut watches, that are printed for each phase.
+const SHOWN_MAX: usize = 5;
+const COLUMNS: [&str; 10] = [
+    "phase",
+    "result",
+    "time",
+    "careless requests served",
+    "failed requests",
+    "cut watches",
+    "p99",
+    "lost nodes, leaderships",
+    "killed processes",
+    "peak MiB",
+];
 
 #[derive(Args)]
 pub struct Flags {
@@ -69,15 +86,21 @@ struct Benchmark<'a> {
     is_restarting: &'a Cell<bool>,
     /// Elections that restarts have caused.
     excused_terms: usize,
+    /// The store's revision when the last phase began.
+    last_revision: Option<String>,
 }
 
 /// One row of the report.
 struct Outcome {
     phase: Phase,
+    /// Why the phase did not run to its end.
+    error: Option<anyhow::Error>,
+    careless_successes: usize,
     seen: bystanders::Seen,
     peaks: Peaks,
     lost_nodes: usize,
     lost_leaderships: usize,
+    killed: usize,
     took: Duration,
 }
 
@@ -92,7 +115,7 @@ pub async fn run(xebec: &Path, dir: &Path, flags: &Flags) -> Result<()> {
     }
 
     let is_restarting = &Cell::new(false);
-    let mut benchmark = Benchmark { xebec, dir, flags, cluster, is_restarting, excused_terms: 0 };
+    let mut benchmark = Benchmark { xebec, dir, flags, cluster, is_restarting, excused_terms: 0, last_revision: None };
     benchmark.restart_masters().await?;
     benchmark.cluster.join(xebec, flags.nodes).await?;
     benchmark.define_queues().await?;
@@ -103,12 +126,26 @@ pub async fn run(xebec: &Path, dir: &Path, flags: &Flags) -> Result<()> {
 
     let mut outcomes = Vec::new();
     for &phase in phases {
-        let outcome = benchmark.run_phase(phase, &bystanders, &caps).await.with_context(|| format!("in `{phase}`"))?;
-        benchmark.cluster.progress(&outcome.row());
+        let outcome = match benchmark.run_phase(phase, &bystanders, &caps).await {
+            Ok(outcome) => outcome,
+            Err(error) => {
+                print_table(&outcomes);
+                return Err(error.context(format!("in `{phase}`")));
+            }
+        };
+
+        for line in [outcome.row()].into_iter().chain(outcome.failures()) {
+            benchmark.cluster.progress(&line);
+        }
         outcomes.push(outcome);
     }
+
+    print_table(&outcomes);
     benchmark.cluster.stop().await?;
-    conclude(&outcomes)
+
+    let failed = outcomes.iter().filter(|outcome| !outcome.has_passed()).count();
+    ensure!(failed == 0, "{failed} of {} phases have failed", outcomes.len());
+    Ok(())
 }
 
 impl Benchmark<'_> {
@@ -136,7 +173,7 @@ impl Benchmark<'_> {
         let kubeconfig = credentials.kubeconfig(&servers[0], user, "tenants")?;
         for server in servers.chunks(1) {
             let own = Api(connect(&kubeconfig, server).await?.client()?);
-            until("a tenant has its permissions", PERMISSIONS_MAX, async || {
+            until("a tenant has its permissions", SETUP_MAX, async || {
                 own.get(&format!("/api/v1/namespaces/{namespace}/serviceaccounts/default")).await?;
                 own.get(&format!("/apis/example.com/v1/namespaces/{namespace}/queues")).await
             })
@@ -145,33 +182,83 @@ impl Benchmark<'_> {
         Ok(connect(&kubeconfig, servers).await?.with_ping_timeout(PING_TIMEOUT))
     }
 
+    /// A phase that fails is an outcome. An error means that no further one can run.
     async fn run_phase(&mut self, phase: Phase, bystanders: &Bystanders<'_>, caps: &[MemoryCap]) -> Result<Outcome> {
         self.cluster.progress(&format!("phase {phase}"));
         let started = Instant::now();
-        let lost_before = self.losses()?;
+        self.compact().await?;
+        let lost_before = self.losses(caps)?;
 
         let namespace = format!("careless-{phase}");
         let tenant = Tenant::new(self.tenant("careless", &namespace).await?, namespace, self.flags)?;
         let mut seen = bystanders::Seen::default();
         let mut peaks = Peaks::default();
-        tokio::select! {
-            disturbed = self.disturb(phase, &tenant) => disturbed?,
+        let disturbed = tokio::select! {
+            disturbed = self.disturb_and_delete(phase, &tenant) => disturbed,
             never = bystanders.work(&mut seen) => match never {},
             never = peaks.follow(caps) => match never {},
-        }
+        };
 
-        let lost = self.losses()?;
-        let [lost_nodes, lost_leaderships] = [0, 1].map(|kind| lost[kind].saturating_sub(lost_before[kind]));
-        Ok(Outcome { phase, seen, peaks, lost_nodes, lost_leaderships, took: started.elapsed() })
+        let lost = self.losses(caps)?;
+        let [lost_nodes, lost_leaderships, oom_kills] =
+            [0, 1, 2].map(|kind| lost[kind].saturating_sub(lost_before[kind]));
+        Ok(Outcome {
+            phase,
+            error: disturbed.err(),
+            careless_successes: tenant.successes.count(),
+            seen,
+            killed: peaks.killed().max(oom_kills),
+            peaks,
+            lost_nodes,
+            lost_leaderships,
+            took: started.elapsed(),
+        })
     }
 
-    /// Of nodes, and of leaderships.
-    fn losses(&self) -> Result<[usize; 2]> {
-        Ok([self.cluster.lost_nodes(), self.cluster.lost_leaderships()?.saturating_sub(self.excused_terms)])
+    /// Of nodes, of leaderships, and of processes for lack of memory.
+    fn losses(&self, caps: &[MemoryCap]) -> Result<[usize; 3]> {
+        let leaderships = self.cluster.lost_leaderships()?.saturating_sub(self.excused_terms);
+        Ok([self.cluster.lost_nodes(), leaderships, caps.iter().map(MemoryCap::oom_kills).sum()])
+    }
+
+    /// Keeps the history of the last phase. The masters restart too often to compact by themselves, and each backup would hold the
+    /// objects of all earlier phases.
+    async fn compact(&mut self) -> Result<()> {
+        let Cluster { api, credentials, masters, .. } = &self.cluster;
+        let list = until("the revision is read", SETUP_MAX, async || api.get("/api/v1/namespaces").await).await?;
+        let now = list["metadata"]["resourceVersion"].as_str().context("a list has no resourceVersion")?;
+        let Some(revision) = self.last_revision.replace(now.to_owned()) else { return Ok(()) };
+
+        let options = ConnectOptions {
+            servers: vec![masters::url(masters[0].store_port)],
+            ca_file: Some(credentials.file("etcd/ca.crt").into()),
+            cert_file: Some(credentials.file("apiserver-etcd-client.crt").into()),
+            key_file: Some(credentials.file("apiserver-etcd-client.key").into()),
+            component: "bench".into(),
+            ..ConnectOptions::default()
+        };
+        let store = Api(Connection::open(options).await?.for_command().client()?);
+
+        // It fails if the masters have compacted further, and more history only makes the next phase harder.
+        if let Err(error) = store.create("/v3/kv/compaction", json!({"revision": revision}).to_string()).await {
+            self.cluster.progress(&format!("failed to compact the store: {error:#}"));
+        }
+        Ok(())
+    }
+
+    /// The namespace is deleted after a failure too, so that the next phase has the memory.
+    async fn disturb_and_delete(&mut self, phase: Phase, tenant: &Tenant<'_>) -> Result<()> {
+        let disturbed = self.disturb(phase, tenant).await;
+        self.is_restarting.set(false);
+
+        self.cluster.progress("deleting the namespace");
+        let path = format!("/api/v1/namespaces/{}", tenant.namespace);
+        disturbed.and(self.cluster.api.delete_within(&path, DELETION_MAX).await)
     }
 
     async fn disturb(&mut self, phase: Phase, tenant: &Tenant<'_>) -> Result<()> {
         tenant.prepare(phase).await?;
+        self.cluster.progress("starting the load");
 
         let time = Duration::from_secs(self.flags.seconds);
         let maintain = async {
@@ -182,18 +269,16 @@ impl Benchmark<'_> {
             anyhow::Ok(())
         };
         tokio::select! {
-            maintained = maintain => maintained?,
+            maintained = maintain => maintained,
             loaded = tenant.load(phase) => match loaded? {},
         }
-
-        self.cluster.progress("deleting the namespace");
-        self.cluster.api.delete(&format!("/api/v1/namespaces/{}", tenant.namespace)).await
     }
 
     async fn restart_masters(&mut self) -> Result<()> {
         let terms_before = self.cluster.lost_leaderships()?;
         self.is_restarting.set(true);
         for master in 0..masters::MASTERS {
+            self.cluster.progress(&format!("restarting m{master}"));
             self.cluster.masters[master].stop().await?;
             self.cluster.restart(master).await.with_context(|| format!("master {master} does not return"))?;
             sleep(SETTLE).await;
@@ -213,9 +298,11 @@ impl Benchmark<'_> {
             format!("--cert={}", credentials.file("apiserver-etcd-client.crt")),
             format!("--key={} {}", credentials.file("apiserver-etcd-client.key"), snapshot.display()),
         ];
+        self.cluster.progress("saving a snapshot");
         self.run_xebec(backup.join(" ")).await.context("the backup has failed")?;
         std::fs::remove_file(snapshot)?;
 
+        self.cluster.progress("rehearsing an upgrade");
         let rehearsal = format!("upgrade --kubernetes=1.36 --dry-run --kubeconfig={kubeconfig}");
         self.run_xebec(rehearsal).await.context("the rehearsal has failed")
     }
@@ -230,45 +317,45 @@ impl Benchmark<'_> {
 
 impl Outcome {
     fn row(&self) -> String {
-        let Self { phase, seen, peaks, lost_nodes, lost_leaderships, took } = self;
-        format!(
-            "| `{phase}` | {} s | {} of {} | {} | {} ms | {lost_nodes}, {lost_leaderships} | {} | {peaks} |",
-            took.as_secs(),
-            seen.errors.len(),
-            seen.latencies.len(),
-            seen.cut_watches.len(),
-            load::p99(seen.latencies.clone()).as_millis(),
-            peaks.killed(),
-        )
+        let Self { phase, careless_successes, seen, peaks, lost_nodes, lost_leaderships, killed, took, .. } = self;
+        let cells = [
+            format!("`{phase}`"),
+            String::from(if self.has_passed() { "passed" } else { "FAILED" }),
+            format!("{} s", took.as_secs()),
+            careless_successes.to_string(),
+            format!("{} of {}", seen.errors.len(), seen.latencies.len()),
+            seen.cut_watches.len().to_string(),
+            format!("{} ms", load::p99(seen.latencies.clone()).as_millis()),
+            format!("{lost_nodes}, {lost_leaderships}"),
+            killed.to_string(),
+            peaks.to_string(),
+        ];
+        format!("| {} |", cells.join(" | "))
+    }
+
+    fn failures(&self) -> Vec<String> {
+        let mut failures: Vec<_> = self.error.iter().map(|error| format!("{error:#}")).collect();
+        failures.extend(self.seen.errors.iter().take(SHOWN_MAX).cloned());
+        failures.extend(self.seen.cut_watches.iter().take(SHOWN_MAX).cloned());
+        failures
     }
 
     fn has_passed(&self) -> bool {
-        let seen = &self.seen;
-        !seen.latencies.is_empty()
-            && seen.errors.len()
-                + seen.cut_watches.len()
-                + self.lost_nodes
-                + self.lost_leaderships
-                + self.peaks.killed()
-                == 0
+        let has_run = self.careless_successes > 0 && !self.seen.latencies.is_empty();
+        has_run && self.failures().is_empty() && self.lost_nodes + self.lost_leaderships + self.killed == 0
     }
 }
 
-fn conclude(outcomes: &[Outcome]) -> Result<()> {
-    println!(
-        "\n| phase | time | failed requests | cut watches | p99 | lost nodes, leaderships | killed processes | peak MiB |"
-    );
-    println!("{}|", "|---".repeat(8));
+fn print_table(outcomes: &[Outcome]) {
+    println!("\n| {} |", COLUMNS.join(" | "));
+    println!("{}|", "|---".repeat(COLUMNS.len()));
     for outcome in outcomes {
         println!("{}", outcome.row());
     }
 
-    let failed: Vec<_> = outcomes.iter().filter(|outcome| !outcome.has_passed()).collect();
-    for Outcome { phase, seen, .. } in &failed {
-        for first in [seen.errors.first(), seen.cut_watches.first()].into_iter().flatten() {
-            println!("{phase}: {first}");
+    for outcome in outcomes {
+        for failure in outcome.failures() {
+            println!("{}: {failure}", outcome.phase);
         }
     }
-    ensure!(failed.is_empty(), "the others were harmed in {} of {} phases", failed.len(), outcomes.len());
-    Ok(())
 }
