@@ -7,6 +7,7 @@ mod checkpoint;
 mod config;
 mod discovery;
 mod extreme;
+mod journal;
 mod kv;
 mod log;
 mod member;
@@ -93,6 +94,7 @@ pub fn targets() -> Vec<Row> {
             Ok(Box::new(peer::Peer))
         }),
         row("log", "directories of the Raft log: segments, state, commit hint", || Ok(Box::new(log::LogFiles))),
+        row("journal", "segments of the journal of changes", || Ok(Box::new(journal::Segments::new()?))),
         row("snapshot", "snapshot files (etcd's database)", || Ok(Box::new(snapshot::Snapshot::new()?))),
         row("restore", "snapshot files, restored into a data directory", || Ok(Box::new(restore::Restore::new()?))),
         row("checkpoint", "snapshots between members, as streams of parts", || {

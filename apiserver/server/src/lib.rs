@@ -31,6 +31,7 @@ pub mod flags;
 mod freshness;
 mod handlers;
 mod http;
+mod journal;
 mod json;
 mod kubeconfig_webhook;
 mod leadership;

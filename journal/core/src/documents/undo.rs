@@ -1,0 +1,250 @@
+//! An undo: its request, its plan and its result. No document holds a Secret's values.
+
+use super::{FieldDifference, Unreadable};
+use crate::{Author, Gap, ObjectRef, Selection};
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+/// A request to plan an undo, or to carry one out.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub struct UndoRequest {
+    /// The changes to undo, with what they caused. It needs `since` or `change`.
+    pub selection: Selection,
+    /// How.
+    pub options: UndoOptions,
+    /// The [`UndoPlan::digest`] that the user has confirmed. Without it the request is a dry run.
+    pub digest: Option<String>,
+    /// The [`UndoResult::id`] of the undo that this request continues.
+    pub id: Option<String>,
+}
+
+/// What an undo may do beyond the default.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub struct UndoOptions {
+    /// Delete the objects that the selected changes created.
+    pub delete_created: bool,
+    /// Give ServiceAccounts their old UIDs, which makes their old tokens valid again.
+    pub keep_service_account_uids: bool,
+    /// What to do about later changes.
+    pub conflicts: ConflictPolicy,
+    /// Go ahead although the plan has gaps.
+    pub allow_gaps: bool,
+}
+
+/// What an undo does about a [`Conflict`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum ConflictPolicy {
+    /// Leave the later change, and undo the rest.
+    #[default]
+    Keep,
+    /// Overwrite the later change.
+    Overwrite,
+}
+
+/// The response to an [`UndoRequest`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct UndoResponse {
+    /// The plan, as it was when the request began.
+    pub plan: UndoPlan,
+    /// `None` for a dry run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub result: Option<UndoResult>,
+}
+
+/// What an undo would do.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct UndoPlan {
+    /// Identifies what the plan would overwrite. Carrying out a part of the plan does not change it.
+    pub digest: String,
+    /// The writes, in order.
+    pub steps: Vec<Step>,
+    /// The number of further steps, for which the response has no space.
+    pub steps_omitted: usize,
+    /// The number of objects that are as wanted already.
+    pub unchanged: usize,
+    /// The later changes that are in the way.
+    pub conflicts: Vec<Conflict>,
+    /// What cannot return.
+    pub losses: Vec<Loss>,
+    /// The created objects that stay, since their deletion was not asked for.
+    pub kept_creations: Vec<ObjectRef>,
+    /// The clients that have made a change again after it was undone.
+    pub repetitions: Vec<Repetition>,
+    /// The gaps from the selection's beginning until now.
+    pub gaps: Vec<Gap>,
+}
+
+/// What an undo does to one object.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Step {
+    /// The kind of write.
+    pub action: StepAction,
+    /// The object.
+    pub object: ObjectRef,
+    /// From the object as it is now to what it will be.
+    #[serde(default)]
+    pub differences: Vec<FieldDifference>,
+}
+
+/// The kinds of [`Step`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum StepAction {
+    /// A deleted object returns.
+    Restore,
+    /// An object that is being deleted loses its `deletionTimestamp`.
+    CancelDeletion,
+    /// Fields get their earlier values.
+    Revert,
+    /// A created object is deleted.
+    Delete,
+}
+
+/// A later change, which the selection does not include, of something that the undo would write.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Conflict {
+    /// The object.
+    pub object: ObjectRef,
+    /// From each field as it is now to what the undo wants. Empty if the whole object was deleted or created since.
+    #[serde(default)]
+    pub differences: Vec<FieldDifference>,
+    /// The ID of the later change, unless it lies in a gap.
+    pub change: Option<i64>,
+    /// Its time, likewise.
+    pub time: Option<Timestamp>,
+    /// Its author, if known.
+    pub author: Option<Author>,
+    /// Whether the plan overwrites it.
+    pub is_overwritten: bool,
+}
+
+/// Something that does not return.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Loss {
+    /// The object that it belongs to.
+    pub object: ObjectRef,
+    /// What it is.
+    #[serde(flatten)]
+    pub reason: LossReason,
+}
+
+/// The kinds of [`Loss`]. Each prints as a phrase that follows the object's name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(tag = "reason", rename_all = "camelCase")]
+pub enum LossReason {
+    /// Finalizers of other controllers ran.
+    #[error("what the finalizers {} deleted outside the cluster does not return", .finalizers.join(", "))]
+    FinalizersRan {
+        /// Their names.
+        finalizers: Vec<String>,
+    },
+    /// A CSI driver has deleted the volume.
+    #[error("the driver {driver} has deleted the volume and its data")]
+    VolumeDeleted {
+        /// Its name.
+        driver: String,
+    },
+    /// Another Service has the ClusterIP.
+    #[error("its ClusterIP {address} is taken; it gets another")]
+    AddressTaken {
+        /// The ClusterIP.
+        address: String,
+    },
+    /// Another Service has the node port.
+    #[error("its node port {port} is taken; it gets another")]
+    NodePortTaken {
+        /// The node port.
+        port: i64,
+    },
+    /// A ServiceAccount returns with a new UID.
+    #[error("it gets a new UID, so its tokens stay invalid")]
+    TokensRevoked,
+    /// A deleted pod has no controller.
+    #[error("no controller creates this pod again")]
+    PodWithoutController,
+    /// The version to return to cannot be read.
+    #[error("it cannot return: {why}")]
+    Unreadable {
+        /// Why.
+        why: Unreadable,
+    },
+    /// Its namespace or its CRD is gone, and the selection does not bring that back.
+    #[error("it cannot return without {needs}")]
+    DependencyGone {
+        /// The Namespace or the CRD.
+        needs: ObjectRef,
+    },
+}
+
+/// A client that has made a change again after it was undone, as a GitOps controller does.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Repetition {
+    /// The client.
+    pub author: Author,
+    /// When it last did.
+    pub time: Timestamp,
+    /// One of the objects.
+    pub object: ObjectRef,
+    /// How many they are.
+    pub objects: usize,
+}
+
+/// What one request has carried out.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct UndoResult {
+    /// The [`Author::undo`] of its transactions.
+    pub id: String,
+    /// The ID of its first change, by which it can be undone; `None` if it wrote nothing.
+    pub change: Option<i64>,
+    /// The number of steps that are done.
+    pub done: usize,
+    /// The number of steps for which the request had no time left. The client sends it again, with `id`.
+    pub remaining: usize,
+    /// The steps that failed.
+    pub failures: Vec<StepFailure>,
+    /// The clients that made a change again while the undo ran.
+    pub repetitions: Vec<Repetition>,
+}
+
+/// A step that could not be carried out.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct StepFailure {
+    /// The object.
+    pub object: ObjectRef,
+    /// Why.
+    pub message: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_request_without_a_digest_is_a_dry_run_that_keeps_later_changes() {
+        let request: UndoRequest = serde_json::from_value(json!({"selection": {"change": 7}})).unwrap();
+        assert_eq!((request.digest, request.options.conflicts), (None, ConflictPolicy::Keep));
+
+        assert!(serde_json::from_value::<UndoRequest>(json!({"options": {"force": true}})).is_err());
+    }
+
+    #[test]
+    fn a_loss_round_trips() {
+        let loss = Loss { object: ObjectRef::default(), reason: LossReason::Unreadable { why: Unreadable::KeyGone } };
+        let json = serde_json::to_value(&loss).unwrap();
+
+        assert_eq!((json["reason"].as_str(), json["why"].as_str()), (Some("unreadable"), Some("keyGone")));
+        assert_eq!(serde_json::from_value::<Loss>(json).unwrap(), loss);
+    }
+}
