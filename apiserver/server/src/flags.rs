@@ -3,7 +3,7 @@
 use crate::runtime_config::{self, Setting};
 use crate::serving::ServingFlags;
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use xebec_apiserver_core::admission::Plugins;
 
@@ -164,8 +164,54 @@ pub struct Flags {
     #[arg(long, value_name = "FILE")]
     pub tracing_config_file: Option<PathBuf>,
     #[command(flatten)]
+    #[serde(flatten)]
+    pub journal: JournalFlags,
+    #[command(flatten)]
     #[serde(skip)]
     pub version: crate::cluster_version::VersionFlags,
+}
+
+const JOURNAL_RETENTION_DAYS_DEFAULT: u64 = 7;
+const JOURNAL_DISK_PERCENT_DEFAULT: u8 = 10;
+
+/// Flags of the journal of changes.
+#[derive(Clone, Debug, clap::Args, serde::Serialize)]
+pub struct JournalFlags {
+    /// Directory for this server's copy of the journal of changes. Without it there is no journal; a master has DATA_DIR/journal.
+    #[arg(long, value_name = "DIR")]
+    pub journal_dir: Option<PathBuf>,
+    /// Age at which changes leave the journal, such as 7d or 36h; 0 turns the journal off.
+    #[arg(long, default_value = "7d", value_parser = retention, requires = "journal_dir")]
+    pub journal_retention: Duration,
+    /// Share of its disk that the journal may take, in percent. Beyond it, the oldest changes leave earlier.
+    #[arg(long, default_value_t = JOURNAL_DISK_PERCENT_DEFAULT, value_parser = clap::value_parser!(u8).range(1..=90), requires = "journal_dir")]
+    pub journal_disk_percent: u8,
+}
+
+impl Default for JournalFlags {
+    fn default() -> Self {
+        Self {
+            journal_dir: None,
+            journal_retention: Duration::from_hours(24 * JOURNAL_RETENTION_DAYS_DEFAULT),
+            journal_disk_percent: JOURNAL_DISK_PERCENT_DEFAULT,
+        }
+    }
+}
+
+impl JournalFlags {
+    /// The journal's directory; `None` if the journal is off.
+    pub fn dir(&self) -> Option<&Path> {
+        self.journal_dir.as_deref().filter(|_| !self.journal_retention.is_zero())
+    }
+}
+
+/// Parses a number of days, or a duration in Go's syntax.
+fn retention(text: &str) -> Result<Duration, String> {
+    let days = text.strip_suffix('d').and_then(|days| days.parse::<u16>().ok());
+    match days {
+        Some(days) => Ok(Duration::from_hours(24 * u64::from(days))),
+        None => xebec_duration::parse(text).map_err(|_| "use a value like 7d or 36h, or 0 for no journal".to_owned()),
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Serialize)]

@@ -62,7 +62,7 @@ pub use authz::AuthorizationFlags;
 pub use cluster_version::VersionFlags;
 pub use encryption::EncryptionFlags;
 pub use error::Error;
-pub use flags::Flags;
+pub use flags::{Flags, JournalFlags};
 pub use runtime_config::Setting;
 pub use server::{run, run_on};
 pub use serving::ServingFlags;

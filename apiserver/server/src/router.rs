@@ -171,7 +171,7 @@ impl Router {
             app.authenticator.impersonate(&app.authorizer, exchange, &user, request.headers_mut()).await?
         {
             audit.impersonates(&target, mode.constraint());
-            request.extensions_mut().insert(Impersonated);
+            request.extensions_mut().insert(Impersonated { by: user.name.clone() });
             user = target;
         }
 

@@ -37,6 +37,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use xebec_apiserver_core::admission::PodSecurity;
+use xebec_journal_core::Keys;
 use xebec_pki::ClientTls;
 
 /// Time that background work may take to end after the last request.
@@ -265,6 +266,7 @@ fn objects(flags: &Flags, address: SocketAddr, background: &CancellationToken) -
         .with_flags(flags.version.gates(), flags.version.emulated_version);
 
     let layout = KeyLayout::new(&flags.etcd_prefix, registry.storage_paths());
+    let store = store.with_attribution(flags.journal.dir().map(|_| Keys::new(&flags.etcd_prefix)));
     let store = Arc::new(store.with_encryption(Encryption::new(&flags.encryption, layout)?));
     let caches = Caches::new(Arc::clone(&store), background.clone());
     Ok(Objects::new(store, caches, registry, &flags.etcd_prefix))

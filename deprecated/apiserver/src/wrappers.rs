@@ -275,6 +275,7 @@ impl CommandLine {
             endpoint_reconciler_type: self.endpoint_reconciler_type,
             kubelet_insecure_tls: self.kubelet_insecure_tls,
             tracing_config_file: None,
+            journal: live::JournalFlags::default(),
             version: live::VersionFlags::default(),
         }
     }

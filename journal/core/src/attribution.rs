@@ -10,6 +10,8 @@ const FORMAT: u8 = 1;
 const USER_BYTES_MAX: usize = 512;
 /// Longer texts of the other fields are cut, in bytes.
 const TEXT_BYTES_MAX: usize = 128;
+/// Nearly every attribution fits into this many bytes, and so into one allocation.
+const USUAL_BYTES_MAX: usize = 256;
 
 /// The request that made a write. A field that does not apply is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -69,9 +71,15 @@ pub struct Attribution {
 impl Attribution {
     /// The stored value: about 100 bytes, and never more than 2 KiB.
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = vec![FORMAT];
-        put_signed(&mut out, self.time.as_microsecond());
-        self.author.encode(&mut out);
+        Self::encode_parts(self.time, &self.author)
+    }
+
+    /// As [`Self::encode`], for an author that is shared.
+    pub fn encode_parts(time: Timestamp, author: &Author) -> Vec<u8> {
+        let mut out = Vec::with_capacity(USUAL_BYTES_MAX);
+        out.push(FORMAT);
+        put_signed(&mut out, time.as_microsecond());
+        author.encode(&mut out);
         out
     }
 

@@ -7,7 +7,7 @@ use super::token::ObjectName;
 use crate::constant_time::constant_time_eq;
 use crate::objects::{Objects, Stored};
 use crate::registry::ServedResource;
-use crate::store::{Compare, Txn};
+use crate::store::{Compare, Txn, own_author};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
@@ -77,7 +77,8 @@ async fn record_use(objects: &Objects, secrets: &ServedResource, secret: Stored)
     if meta::label(&object, LAST_USED_LABEL) != Some(&today) {
         meta::set(&mut object, &["metadata", "labels", LAST_USED_LABEL], today.into());
         let checks = vec![Compare::Unchanged { key: key.clone(), mod_revision: revision }];
-        objects.store.commit(&Txn { checks, puts: vec![(key, secrets.encode(&object)?)], ..Txn::default() }).await?;
+        let puts = vec![(key, secrets.encode(&object)?)];
+        objects.store.commit(&Txn { checks, puts, author: Some(own_author("update", "")), ..Txn::default() }).await?;
     }
     Ok(())
 }

@@ -5,7 +5,7 @@
 
 use crate::objects::Objects;
 use crate::registry::ServedResource;
-use crate::store::{Compare, Kv, Txn};
+use crate::store::{Compare, Kv, Txn, own_author};
 use xebec_api::resource::releases::all_resources;
 use xebec_api::{Release, Status};
 use xebec_apiserver_core::conversion::stored_versions::to_storage_version;
@@ -40,6 +40,7 @@ async fn convert(objects: &Objects, served: &ServedResource, stored: Kv) -> Resu
     // If the compare fails, another write has converted or deleted the object.
     let key = String::from_utf8_lossy(&stored.key).into_owned();
     let checks = vec![Compare::Unchanged { key: key.clone(), mod_revision: stored.mod_revision }];
-    objects.store.commit(&Txn { checks, puts: vec![(key, value.into())], ..Txn::default() }).await?;
+    let puts = vec![(key, value.into())];
+    objects.store.commit(&Txn { checks, puts, author: Some(own_author("update", "")), ..Txn::default() }).await?;
     Ok(())
 }

@@ -5,7 +5,7 @@ use crate::app::App;
 use crate::http::{Exchange, InboundBody, negotiation_status, random_uuid};
 use crate::leadership::Fence;
 use crate::registry::ServedResource;
-use crate::request::{AdmissionScope, Conversions, Impersonated, RequestMemory, ResourceRequest};
+use crate::request::{AdmissionScope, Conversions, Impersonated, RequestMemory, ResourceRequest, author_of};
 use crate::storage::commit;
 use http::Request;
 use std::sync::Arc;
@@ -61,6 +61,7 @@ pub fn parse(
     let agent = agent.split('/').next().filter(|agent| !agent.is_empty());
     let manager = query.get("fieldManager").filter(|manager| !manager.is_empty());
     let memory = RequestMemory::new(app.bodies.reserve(&user.name));
+    let client = (!info.verb.is_read_only()).then(|| Arc::new(author_of(exchange, &user, http_request)));
     let ctx = RequestContext {
         now,
         uid: random_uuid(),
@@ -82,6 +83,7 @@ pub fn parse(
         recorder: Arc::clone(&exchange.recorder),
         admission: AdmissionScope::Full,
         is_impersonated: http_request.extensions().get::<Impersonated>().is_some(),
+        client,
         freshness: Arc::default(),
         conversions: Conversions::default(),
         memory,

@@ -36,7 +36,7 @@ pub(super) async fn delete_unreadable(
 
     if !is_dry_run {
         let checks = vec![Compare::Unchanged { key: key.clone(), mod_revision }];
-        let mut txn = Txn { checks, deletes: vec![key.clone()], ..Txn::default() };
+        let mut txn = Txn { checks, deletes: vec![key.clone()], author: Some(request.author()), ..Txn::default() };
         announce_change(&request.served, &mut txn);
         if let Commit::Refused(_) = commit(&request.objects, txn, request.fence.as_ref()).await? {
             return Err(Status::modified(&descriptor.resource, name));

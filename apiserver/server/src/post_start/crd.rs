@@ -12,7 +12,7 @@ use crate::http::Metrics;
 use crate::objects::{Objects, Stored};
 use crate::registry::ServedResource;
 use crate::storage::{Pipeline, commit, delete_object};
-use crate::store::{Compare, Txn};
+use crate::store::{Compare, Txn, own_author};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -115,8 +115,8 @@ async fn settle(pipeline: &Pipeline, snapshot: &Snapshot, names: &CrdNames, revi
         return Ok(());
     }
 
-    let mut txn =
-        Txn { checks: vec![Compare::Quiet { prefix: objects.prefix_of(definitions), revision }], ..Txn::default() };
+    let checks = vec![Compare::Quiet { prefix: objects.prefix_of(definitions), revision }];
+    let mut txn = Txn { checks, author: Some(own_author("update", "status")), ..Txn::default() };
     for settled in changed.into_iter().take(SETTLED_MAX) {
         let name = meta::name(&settled);
         let Some(entry) = snapshot.get(name) else { continue };
@@ -231,6 +231,7 @@ async fn try_finalize(pipeline: &Pipeline, name: &str, uid: &str) -> Result<bool
 
     let mut txn = Txn {
         checks: vec![Compare::Unchanged { key: stored.key.clone(), mod_revision: stored.revision }],
+        author: Some(own_author("update", "")),
         ..Txn::default()
     };
     // The finalizer is removed only if no object is left.

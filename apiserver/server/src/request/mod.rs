@@ -10,11 +10,13 @@ pub use versions::Conversions;
 
 use crate::authz::Authorizer;
 use crate::freshness::Freshness;
-use crate::http::options_status;
+use crate::http::{Exchange, InboundBody, options_status};
 use crate::leadership::Fence;
 use crate::objects::Objects;
 use crate::registry::ServedResource;
-use http::HeaderMap;
+use crate::store::own_author;
+use http::header::USER_AGENT;
+use http::{HeaderMap, HeaderValue, Request};
 use serde_json::Value;
 use std::sync::Arc;
 use xebec_api::Status;
@@ -24,7 +26,8 @@ use xebec_apiserver_core::rbac::Attributes;
 use xebec_apiserver_core::registry::write::WriteRules;
 use xebec_apiserver_core::request::{Query, RequestInfo, Wanted, WriteOptions};
 use xebec_apiserver_core::table::IncludeObject;
-use xebec_apiserver_core::{Recorder, RequestContext};
+use xebec_apiserver_core::{Recorder, RequestContext, User};
+use xebec_journal_core::Author;
 
 /// One authorized request for a resource.
 pub struct ResourceRequest {
@@ -52,6 +55,8 @@ pub struct ResourceRequest {
     pub admission: AdmissionScope,
     /// Whether the user in `ctx` is impersonated.
     pub is_impersonated: bool,
+    /// The client's write that it is or carries out; `None` for a read, and for the server's own request.
+    pub client: Option<Arc<Author>>,
     /// The revision that caches must reach before admission reads them.
     pub freshness: Arc<Freshness>,
     /// What conversion webhooks have answered for the tracking of field ownership.
@@ -61,8 +66,25 @@ pub struct ResourceRequest {
 }
 
 /// The extension of an HTTP request whose user is impersonated.
-#[derive(Clone, Copy)]
-pub struct Impersonated;
+#[derive(Clone)]
+pub struct Impersonated {
+    /// The name of the user who was authenticated.
+    pub by: String,
+}
+
+/// Who has sent a request, for the journal. `user` is the one whose permissions it has.
+pub fn author_of(exchange: &Exchange, user: &User, request: &Request<InboundBody>) -> Author {
+    let user_agent = request.headers().get(USER_AGENT).map_or(&[][..], HeaderValue::as_bytes);
+    Author {
+        user: user.name.clone(),
+        impersonator: request.extensions().get::<Impersonated>().map(|found| found.by.clone()).unwrap_or_default(),
+        user_agent: String::from_utf8_lossy(user_agent).into_owned(),
+        address: exchange.peer.address.ip().to_canonical().to_string(),
+        verb: exchange.info.verb.as_str().to_owned(),
+        subresource: exchange.info.subresource.clone(),
+        undo: String::new(),
+    }
+}
 
 /// Which parts of the admission chain see a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +116,11 @@ impl ResourceRequest {
         let extent = Extent::of(object);
         limits::check_measured(object, extent, old)?;
         self.memory.reserve_for(extent)
+    }
+
+    /// Whom the journal names for its writes.
+    pub fn author(&self) -> Arc<Author> {
+        self.client.clone().unwrap_or_else(|| own_author(self.info.verb.as_str(), &self.info.subresource))
     }
 
     /// The rules of its kind in the cluster's release.

@@ -167,8 +167,8 @@ async fn decide(
 /// Replaces the stored object, or without a new one deletes it, if it has not changed.
 fn compare_and_set(request: &ResourceRequest, stored: &Stored, encoded: Option<&[u8]>) -> Txn {
     let key = stored.key.clone();
-    let mut txn =
-        Txn { checks: vec![Compare::Unchanged { key: key.clone(), mod_revision: stored.revision }], ..Txn::default() };
+    let checks = vec![Compare::Unchanged { key: key.clone(), mod_revision: stored.revision }];
+    let mut txn = Txn { checks, author: Some(request.author()), ..Txn::default() };
     if is_enabled(Failpoint::ForgetBindingPrecondition) && request.info.subresource == "binding" {
         txn.checks.clear();
     }

@@ -163,6 +163,7 @@ async fn insert(
         let mut txn = Txn {
             checks: vec![Compare::Unchanged { key: key.clone(), mod_revision: 0 }],
             puts: vec![(key, encoded)],
+            author: Some(request.author()),
             ..Txn::default()
         };
         allocations.join(&mut txn)?;

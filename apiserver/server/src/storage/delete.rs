@@ -73,7 +73,7 @@ async fn try_delete(
     }
 
     let check = Compare::Unchanged { key: stored.key.clone(), mod_revision: stored.revision };
-    let mut txn = Txn { checks: vec![check], ..Txn::default() };
+    let mut txn = Txn { checks: vec![check], author: Some(request.author()), ..Txn::default() };
 
     // Held until the transaction is committed: writes that change the claimed node ports take turns.
     let allocations = match decision {

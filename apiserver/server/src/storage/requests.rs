@@ -4,6 +4,7 @@ use super::Pipeline;
 use crate::http::random_uuid;
 use crate::registry::ServedResource;
 use crate::request::{AdmissionScope, Conversions, RequestMemory, ResourceRequest};
+use crate::store::OWN_USER;
 use http::HeaderMap;
 use std::sync::Arc;
 use xebec_api::Status;
@@ -38,7 +39,7 @@ impl Pipeline {
             now: jiff::Timestamp::now(),
             uid: random_uuid(),
             entropy: rand::random(),
-            user: User::new("system:apiserver", &["system:masters", "system:authenticated"]),
+            user: User::new(OWN_USER, &["system:masters", "system:authenticated"]),
             field_manager: "kube-apiserver".into(),
         };
         let memory = RequestMemory::new(self.bodies.reserve(&ctx.user.name));
@@ -56,6 +57,7 @@ impl Pipeline {
             recorder: Arc::default(),
             admission: AdmissionScope::BuiltIn,
             is_impersonated: false,
+            client: None,
             freshness: Arc::default(),
             conversions: Conversions::default(),
             memory,
@@ -93,6 +95,7 @@ impl Pipeline {
             recorder: Arc::clone(&request.recorder),
             admission: request.admission,
             is_impersonated: request.is_impersonated,
+            client: request.client.clone(),
             freshness: Arc::clone(&request.freshness),
             ..self.own_request(served, verb, namespace, name)
         }

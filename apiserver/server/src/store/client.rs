@@ -28,6 +28,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 use tower::ServiceExt as _;
 use xebec_apiserver_core::space::StoreUsage;
+use xebec_journal_core::Keys;
 use xebec_pki::TlsConnector;
 use xebec_proto::Latencies;
 use xebec_proto::etcdserverpb::cluster_client::ClusterClient;
@@ -122,6 +123,8 @@ pub struct Store {
     pub backlog: Arc<Backlog>,
     /// Encryption at rest, applied to every value that is written or read.
     pub encryption: Arc<Encryption>,
+    /// The keys whose writes get an [attribution](super::attribution); `None` without a journal.
+    pub(super) journal_keys: Option<Keys>,
 }
 
 impl Store {
@@ -176,12 +179,18 @@ impl Store {
             epoch,
             seen: AtomicI64::new(0),
             encryption: Arc::default(),
+            journal_keys: None,
         })
     }
 
     /// Sets the encryption at rest.
     pub fn with_encryption(self, encryption: Encryption) -> Self {
         Self { encryption: Arc::new(encryption), ..self }
+    }
+
+    /// Commits the authors of the writes to these keys.
+    pub fn with_attribution(self, journal_keys: Option<Keys>) -> Self {
+        Self { journal_keys, ..self }
     }
 
     /// The current endpoint, and its index.

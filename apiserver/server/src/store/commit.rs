@@ -72,7 +72,7 @@ impl Store {
         }
 
         let span = xebec_traces::child(SpanKind::Client, TXN_SPAN);
-        let outcome = self.commit_stored(&txn, timing).await;
+        let outcome = self.commit_attributed(txn, timing).await;
         span.end(outcome.as_ref().err());
 
         let mut outcome = outcome?;
@@ -82,6 +82,21 @@ impl Store {
             }
         }
         Ok(outcome)
+    }
+
+    /// A full store refuses every put, and deleting is the way out. So there a deletion goes without its author.
+    async fn commit_attributed(&self, mut txn: Txn, timing: Timing) -> Result<Outcome, StoreError> {
+        let only_deletes = txn.puts.is_empty();
+        let attribution = self.attribution(&txn);
+        txn.puts.extend(attribution);
+
+        // At most twice: with the attribution, and without.
+        loop {
+            let outcome = self.commit_stored(&txn, timing).await;
+            if !matches!(outcome, Err(StoreError::NoSpace)) || !only_deletes || txn.puts.pop().is_none() {
+                return outcome;
+            }
+        }
     }
 
     async fn commit_stored(&self, txn: &Txn, timing: Timing) -> Result<Outcome, StoreError> {

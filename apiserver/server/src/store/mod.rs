@@ -1,6 +1,7 @@
 //! The client of the store: etcd v3 gRPC with fail-over among endpoints, compare-and-set transactions, watches, leases.
 
 mod attempt;
+mod attribution;
 mod batched_commits;
 mod batched_reads;
 mod client;
@@ -12,6 +13,7 @@ mod txn;
 mod watch;
 mod write_outcome;
 
+pub use attribution::{OWN_USER, own_author};
 pub use batched_reads::BatchedReads;
 pub use client::{Kv, Store, StoreConfig, prefix_end};
 pub use commit::Timing;

@@ -3,6 +3,8 @@
 use super::client::Kv;
 use super::{StoreError, prefix_end};
 use bytes::Bytes;
+use std::sync::Arc;
+use xebec_journal_core::Author;
 use xebec_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use xebec_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use xebec_proto::etcdserverpb::request_op::Request as Op;
@@ -74,6 +76,8 @@ pub struct Txn {
     pub deletes: Vec<String>,
     /// Lease to which the written keys are bound; 0: none.
     pub lease: i64,
+    /// Who writes. With a journal it is committed too, as one more operation. Not for a transaction with a lease.
+    pub author: Option<Arc<Author>>,
 }
 
 /// The store's response.
@@ -273,7 +277,7 @@ mod tests {
 
     fn txn(checks: Vec<Compare>, puts: &[&str], deletes: &[&str]) -> Txn {
         let puts = puts.iter().map(|key| ((*key).to_owned(), Bytes::from(format!("ours {key}")))).collect();
-        Txn { checks, puts, deletes: deletes.iter().map(|key| (*key).to_owned()).collect(), lease: 0 }
+        Txn { checks, puts, deletes: deletes.iter().map(|key| (*key).to_owned()).collect(), ..Txn::default() }
     }
 
     fn kv(key: &str, value: &str, mod_revision: i64) -> Option<Kv> {
