@@ -48,5 +48,6 @@ impl AvailabilityBug {
 #[must_use]
 pub fn enable_named(name: &str) -> bool {
     let enabled = crate::Failpoint::named(name).map(crate::enable);
-    enabled.or_else(|| AvailabilityBug::named(name).map(AvailabilityBug::enable)).is_some()
+    let enabled = enabled.or_else(|| AvailabilityBug::named(name).map(AvailabilityBug::enable));
+    enabled.or_else(|| (name == crate::journal::DROPS_CHANGE).then(crate::journal::enable)).is_some()
 }

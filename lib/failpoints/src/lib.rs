@@ -12,6 +12,7 @@ pub mod control_loops;
 pub mod crash;
 mod enabled;
 mod failpoint;
+pub mod journal;
 
 pub use availability::AvailabilityBug;
 #[cfg(feature = "failpoints")]
