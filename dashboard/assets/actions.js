@@ -1,4 +1,4 @@
-// Sends the forms of actions, and shows how they ended.
+// Sends the forms of actions, copies commands, and shows how that ended.
 
 import { find } from "./dom.js";
 
@@ -58,6 +58,19 @@ async function submit(form) {
   }
 }
 
+/**
+ * @param {string} command
+ * @returns {Promise<void>}
+ */
+async function copy(command) {
+  try {
+    await navigator.clipboard.writeText(command);
+    toast(`Copied: ${command}`);
+  } catch {
+    toast("The browser does not allow copying. Select the command instead.");
+  }
+}
+
 /** @returns {void} */
 export function startActions() {
   const carried = sessionStorage.getItem("toast");
@@ -66,6 +79,7 @@ export function startActions() {
   document.addEventListener("click", ({ target }) => {
     if (!(target instanceof HTMLElement)) return;
     if (target.dataset.close !== undefined) target.closest("dialog")?.close();
+    if (target.dataset.copy) void copy(target.dataset.copy);
     if (target.dataset.dialog) {
       const dialog = find(`#${target.dataset.dialog}`, HTMLDialogElement);
       find("form", HTMLFormElement, dialog).reset();

@@ -4,6 +4,7 @@ import { after, before } from "node:test";
 import { setUp, tearDown } from "./world.js";
 import "./pages.js";
 import "./actions.js";
+import "./changes.js";
 import "./security.js";
 import "./resilience.js";
 

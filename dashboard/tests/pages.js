@@ -133,7 +133,7 @@ test("no page is wider than a narrow window", async (t) => {
   const storageState = await world.context.storageState();
   const page = await open(t, "/", await newContext(world.dashboard.url, { storageState, viewport: { width: 390, height: 800 } }));
   const objects = ["/resources/nodes/-/n1", "/resources/deployments.apps/shop/web", webPod(), `${webPod()}/logs`, `${webPod()}/edit`];
-  for (const path of ["/", "/control-plane", "/workloads", "/resources", "/resources/pods", ...objects]) {
+  for (const path of ["/", "/control-plane", "/workloads", "/changes", "/resources", "/resources/pods", ...objects]) {
     await page.goto(path);
     await screenshot(page, `narrow ${path}`);
     assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 390, path);

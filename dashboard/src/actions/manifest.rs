@@ -111,7 +111,9 @@ fn write_url(path: &str, form: &Parameters) -> String {
 
 fn at_fields(manifest: &Manifest, error: ApiError) -> Failure {
     match &error {
-        ApiError::Rejected { code: 400..=499, message, details } => Failure::Fields(manifest.errors(message, details)),
+        ApiError::Rejected { code: 400..=499, message, details, .. } => {
+            Failure::Fields(manifest.errors(message, details))
+        }
         _ => Failure::Request(error),
     }
 }

@@ -37,6 +37,8 @@ pub enum ApiError {
     Rejected {
         code: u16,
         message: String,
+        /// `reason` of the server's Status, or nothing.
+        reason: String,
         /// `details` of the server's Status, or null.
         details: Arc<Value>,
     },
@@ -44,7 +46,7 @@ pub enum ApiError {
 
 impl ApiError {
     pub fn rejected(code: u16, message: impl Into<String>) -> Self {
-        Self::Rejected { code, message: message.into(), details: Arc::default() }
+        Self::Rejected { code, message: message.into(), reason: String::new(), details: Arc::default() }
     }
 
     pub fn bad_request(message: impl Into<String>) -> Self {
@@ -54,7 +56,8 @@ impl ApiError {
     /// From a Status object.
     pub fn of_status(code: u16, status: &Value) -> Self {
         let message = status["message"].as_str().map_or_else(|| format!("HTTP status {code}"), str::to_owned);
-        Self::Rejected { code, message, details: Arc::new(status["details"].clone()) }
+        let reason = status["reason"].as_str().unwrap_or_default().to_owned();
+        Self::Rejected { code, message, reason, details: Arc::new(status["details"].clone()) }
     }
 
     pub fn code(&self) -> u16 {
@@ -62,6 +65,10 @@ impl ApiError {
             Self::Unreachable(_) => 503,
             Self::Rejected { code, .. } => *code,
         }
+    }
+
+    pub fn has_reason(&self, wanted: &str) -> bool {
+        matches!(self, Self::Rejected { reason, .. } if reason == wanted)
     }
 
     /// Whether what was read before may still be shown. It may not after a permission was taken away.
@@ -98,9 +105,13 @@ impl Api {
         self.get_as(path, JSON).await
     }
 
-    /// Tried twice: the first attempt may have used a connection to a master that has just died.
     pub async fn get_as(&self, path: &str, accept: &str) -> Result<Value, ApiError> {
-        let attempt = async || json(self.open(path, accept).await?).await;
+        json(&self.get_bytes(path, accept, RESPONSE_BYTES_MAX).await?)
+    }
+
+    /// Tried twice: the first attempt may have used a connection to a master that has just died.
+    pub async fn get_bytes(&self, path: &str, accept: &str, bytes_max: usize) -> Result<Bytes, ApiError> {
+        let attempt = async || read(self.open(path, accept).await?, bytes_max).await;
         match attempt().await {
             Err(ApiError::Unreachable(_)) => attempt().await,
             result => result,
@@ -136,7 +147,7 @@ impl Api {
 
         let warnings = response.headers().get_all(header::WARNING).iter();
         let warnings = warnings.map(|value| warning_text(&String::from_utf8_lossy(value.as_bytes()))).collect();
-        Ok((json(response).await?, warnings))
+        Ok((json(&read(response, RESPONSE_BYTES_MAX).await?)?, warnings))
     }
 
     /// Opens the WebSocket of an `exec`.
@@ -160,7 +171,7 @@ impl Api {
         }
 
         let code = response.status().as_u16();
-        let body = read(response).await?;
+        let body = read(response, RESPONSE_BYTES_MAX).await?;
         Err(match serde_json::from_slice(&body) {
             Ok(status) => ApiError::of_status(code, &status),
             Err(_) => {
@@ -170,14 +181,14 @@ impl Api {
     }
 }
 
-async fn read(response: Response<Body>) -> Result<Bytes, ApiError> {
-    let body = timeout(RESPONSE_TIMEOUT, Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect()).await;
+async fn read(response: Response<Body>, bytes_max: usize) -> Result<Bytes, ApiError> {
+    let body = timeout(RESPONSE_TIMEOUT, Limited::new(response.into_body(), bytes_max).collect()).await;
     let body = body.map_err(|elapsed| ApiError::unreachable(&elapsed))?;
     Ok(body.map_err(|error| ApiError::unreachable(&*error))?.to_bytes())
 }
 
-async fn json(response: Response<Body>) -> Result<Value, ApiError> {
-    serde_json::from_slice(&read(response).await?)
+fn json(body: &[u8]) -> Result<Value, ApiError> {
+    serde_json::from_slice(body)
         .map_err(|error| ApiError::rejected(502, format!("the API server's response is not JSON: {error}")))
 }
 

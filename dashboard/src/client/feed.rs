@@ -86,6 +86,15 @@ impl Feeds {
         reading.unwrap_or_else(|| Err(ApiError::Unreachable(format!("no response within {FIRST_VALUE_TIMEOUT:?}"))))
     }
 
+    /// As [`Self::read`], but `None` in place of waiting for the first value, which [`Self::changes`] announces.
+    pub fn peek<T, Task>(&self, key: &str, idle_max: Duration, task: impl FnOnce(Publisher<T>) -> Task) -> State<T>
+    where
+        T: Clone + Send + Sync + 'static,
+        Task: Future<Output = ()> + Send + 'static,
+    {
+        self.subscribe(key, idle_max, task).borrow().clone()
+    }
+
     fn subscribe<T: Send + Sync + 'static, Task: Future<Output = ()> + Send + 'static>(
         &self,
         key: &str,
@@ -142,6 +151,17 @@ mod tests {
         let kept = after(ApiError::Unreachable("reset".into())).await.unwrap();
         assert_eq!((kept.value, kept.stale.is_some()), (1, true));
         assert_eq!(after(ApiError::rejected(403, "forbidden")).await.unwrap_err().code(), 403);
+    }
+
+    #[tokio::test]
+    async fn a_peek_does_not_wait_and_its_value_is_announced() {
+        let feeds = Feeds::default();
+        let mut changes = feeds.changes();
+        let peek = || feeds.peek("a", MINUTE, |feed: Publisher<u8>| async move { feed.publish(1) });
+        assert!(peek().is_none());
+
+        changes.changed().await.unwrap();
+        assert_eq!(peek().unwrap().unwrap().value, 1);
     }
 
     #[tokio::test(start_paused = true)]

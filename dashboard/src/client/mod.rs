@@ -4,6 +4,7 @@ mod api;
 mod collection;
 mod control_plane;
 mod feed;
+mod history;
 mod memo;
 mod usage;
 mod user;

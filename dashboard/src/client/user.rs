@@ -6,17 +6,19 @@ use futures::future::{join_all, try_join};
 use serde_json::{Value, json};
 use tokio::{sync::watch, time::Duration};
 use xebec_api::meta;
+use xebec_journal_core::documents::ChangeList;
 
 use super::{
-    Api, ApiError, Collection, ControlPlane, Item, Reading, Selection, collection, control_plane, feed::Feeds,
+    Api, ApiError, Collection, ControlPlane, Item, Reading, Selection, collection, control_plane, feed::Feeds, history,
     memo::Memo, usage,
 };
 use crate::model::{
     discovery::{Discovery, Resource},
+    history::Conditions,
     usage::UsageHistory,
 };
 
-/// Time for which a collection is kept current after its last reader.
+/// Time for which a collection or a page of the journal is kept after its last reader.
 const COLLECTION_IDLE_MAX: Duration = Duration::from_secs(45);
 /// The same for the usage history.
 const USAGE_IDLE_MAX: Duration = Duration::from_secs(30 * 60);
@@ -44,6 +46,11 @@ impl Permission {
     /// For a resource of the core group.
     pub fn core(verb: &'static str, resource: &str, namespace: &str) -> Self {
         Self { verb, resource: resource.to_owned(), namespace: namespace.to_owned(), ..Self::default() }
+    }
+
+    /// A cluster administrator's.
+    pub fn everything() -> Self {
+        Self { group: "*".to_owned(), ..Self::core("*", "*", "") }
     }
 
     pub fn named(self, name: &str) -> Self {
@@ -159,6 +166,19 @@ impl User {
     pub async fn usage(&self) -> UsageHistory {
         let reading = self.feeds.read("", USAGE_IDLE_MAX, |feed| usage::follow(self.api.clone(), feed)).await;
         reading.map(|reading| reading.value).unwrap_or_default()
+    }
+
+    /// One page of the journal.
+    pub async fn history(&self, conditions: &Conditions) -> Result<Reading<Arc<ChangeList>>, ApiError> {
+        let follow = |feed| history::follow(self.api.clone(), conditions.clone(), feed);
+        self.feeds.read(&conditions.key(), COLLECTION_IDLE_MAX, follow).await
+    }
+
+    /// The same if it has arrived and is current, for pages that must neither wait for the journal nor fail with it.
+    pub fn history_if_known(&self, conditions: &Conditions) -> Option<Arc<ChangeList>> {
+        let follow = |feed| history::follow(self.api.clone(), conditions.clone(), feed);
+        let reading = self.feeds.peek(&conditions.key(), COLLECTION_IDLE_MAX, follow)?.ok()?;
+        reading.stale.is_none().then_some(reading.value)
     }
 
     /// Notified when any of the user's data changes.

@@ -25,6 +25,8 @@ pub struct PodSummary {
     pub owner: String,
     pub node: String,
     pub created: Option<Timestamp>,
+    /// `None` while it is ready.
+    pub unready_since: Option<Timestamp>,
     /// Whether it has succeeded or failed, and so holds no resources.
     pub is_finished: bool,
     pub requests: Amounts,
@@ -54,6 +56,7 @@ impl PodSummary {
             owner: meta::controller_of(pod).map(|owner| owner.uid.to_owned()).unwrap_or_default(),
             node: meta::str_at(pod, &["spec", "nodeName"]).to_owned(),
             created: timestamp(&pod["metadata"]["creationTimestamp"]),
+            unready_since: unready_since(pod),
             is_finished: PodPhase::parse(phase).is_some_and(PodPhase::is_terminal),
             requests: Amounts::of(&pod_resources::of_pod(pod, "requests")),
             state: state(pod, phase, &containers),
@@ -90,6 +93,15 @@ impl PodSummary {
     pub fn restarts(&self) -> i64 {
         self.containers.iter().map(|container| container.restarts).sum()
     }
+}
+
+/// A pod that no node has taken has no Ready condition.
+fn unready_since(pod: &Value) -> Option<Timestamp> {
+    let ready = condition(pod, PodConditionType::Ready.as_str());
+    if is_true(ready) {
+        return None;
+    }
+    timestamp(&ready["lastTransitionTime"]).or_else(|| timestamp(&pod["metadata"]["creationTimestamp"]))
 }
 
 /// A container's spec, and its status or null.

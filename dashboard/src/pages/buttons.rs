@@ -61,7 +61,7 @@ pub async fn all(view: &View, subject: &Subject) -> Markup {
         }
         @if resource.has_verb("delete") && subject.may(view, "delete", "").await {
             (action("delete", "Delete").button("", html! {
-                p { "The " (resource.kind) " is deleted with everything that it " (if object.resource == "namespaces" { "contains" } else { "owns" }) ". This cannot be undone." }
+                p { "The " (resource.kind) " is deleted with everything that it " (if object.resource == "namespaces" { "contains" } else { "owns" }) "." }
                 input type="hidden" name="uid" value=(meta::uid(value));
             }))
         }

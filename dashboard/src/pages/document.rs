@@ -36,6 +36,7 @@ fn shell(title: &str, body: Markup) -> Markup {
                 link rel="icon" href="/assets/icon.svg";
                 link rel="stylesheet" href="/assets/layout.css";
                 link rel="stylesheet" href="/assets/components.css";
+                link rel="stylesheet" href="/assets/changes.css";
                 // Not deferred, so that the page is never drawn in the other theme.
                 script src="/assets/theme.js" {}
             }
@@ -98,6 +99,7 @@ async fn navigation(view: &View) -> Markup {
         (page("/", "Overview"))
         (page("/control-plane", "Control plane"))
         (page("/workloads", "Workloads"))
+        (page("/changes", "Changes"))
         (page("/resources", "All kinds"))
         @for (title, ids) in SECTIONS {
             @let resources = of(ids);

@@ -1,6 +1,7 @@
 //! HTML. Everything from the cluster enters it through `maud`, which escapes it.
 
 mod buttons;
+mod changes;
 mod control_plane;
 mod document;
 pub mod editor;

@@ -5,8 +5,8 @@ use serde_json::Value;
 use xebec_api::meta;
 
 use super::{
-    buttons, editor, events, nodes, pod, summary,
-    view::{Page, View},
+    buttons, changes, editor, events, nodes, pod, summary,
+    view::{Page, View, failure},
     widgets::badge,
     workloads,
 };
@@ -75,7 +75,10 @@ impl Subject {
 }
 
 pub async fn page(view: &View, reference: &ObjectRef, tab: &str) -> Result<Page, ApiError> {
-    let subject = Subject::read(view, reference).await?;
+    let subject = match Subject::read(view, reference).await {
+        Err(error) if error.code() == 404 => return Ok(missing(view, reference, error).await),
+        subject => subject?,
+    };
     let is_pod = reference.resource == "pods";
     let tabs = [
         ("", "Summary", true),
@@ -109,6 +112,13 @@ pub async fn page(view: &View, reference: &ObjectRef, tab: &str) -> Result<Page,
     Ok(Page::new(&*reference.name, body))
 }
 
+async fn missing(view: &View, reference: &ObjectRef, error: ApiError) -> Page {
+    let deletion = changes::deletion(view, reference).await;
+    let history = changes::of_object(view, reference).await;
+    let page = failure(view, error);
+    Page { body: html! { (page.body) (deletion) (history) }, ..page }
+}
+
 async fn heading(view: &View, subject: &Subject) -> Markup {
     let ObjectRef { resource, namespace, name } = &subject.reference;
     html! {
@@ -130,5 +140,6 @@ async fn summary(view: &View, subject: &Subject) -> Result<Markup, ApiError> {
         ("nodes", _) => (nodes::summary(view, subject).await?, events::of(view, &subject.value).await?),
         _ => (summary::content(subject), events::of(view, &subject.value).await?),
     };
-    Ok(html! { (own) (details) (summary::conditions(view, &subject.value)) (events) })
+    let history = changes::of_object(view, &subject.reference).await;
+    Ok(html! { (own) (details) (summary::conditions(view, &subject.value)) (events) (history) })
 }

@@ -83,6 +83,15 @@ impl<'a> Tree<'a> {
         self.owned.get(uid).map_or(&[], Vec::as_slice)
     }
 
+    /// The pods of an object, and those of the workloads that it controls.
+    pub fn pods_below(&self, uid: &str) -> Vec<&'a PodSummary> {
+        let mut pods = self.pods_of(uid).to_vec();
+        for (_, owned) in self.owned_by(uid) {
+            pods.extend_from_slice(self.pods_of(meta::uid(owned)));
+        }
+        pods
+    }
+
     /// The uids of an object and of everything below it.
     pub fn uids_from(&self, uid: &'a str) -> HashSet<&'a str> {
         let owners: Vec<&str> = self.owned_by(uid).iter().map(|(_, object)| meta::uid(object)).chain([uid]).collect();

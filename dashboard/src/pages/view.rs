@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use jiff::Timestamp;
+use jiff::{Timestamp, tz::TimeZone};
 use maud::{Markup, html};
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use super::{control_plane, editor, list, object, overview, search, workloads};
+use super::{changes, control_plane, editor, list, object, overview, search, workloads};
 use crate::{
     client::{ApiError, Collection, Item, Permission, Reading, Selection, User},
     model::{
@@ -26,6 +26,8 @@ pub struct View {
     pub namespace: String,
     pub may_see_all_namespaces: bool,
     pub now: Timestamp,
+    /// That of the dashboard's machine, for times of day.
+    pub zone: TimeZone,
     /// Why something on the page is not current.
     stale: Mutex<Option<ApiError>>,
 }
@@ -62,6 +64,7 @@ impl View {
             namespace,
             may_see_all_namespaces,
             now: Timestamp::now(),
+            zone: TimeZone::system(),
             stale: Mutex::default(),
         }
     }
@@ -113,6 +116,7 @@ pub async fn render(view: &View) -> Page {
         Route::Overview => overview::page(view).await,
         Route::ControlPlane => control_plane::page(view).await,
         Route::Workloads => workloads::page(view).await,
+        Route::Changes => changes::page(view).await,
         Route::Kinds => search::kinds(view).await,
         Route::Search => search::page(view).await,
         Route::Create => Ok(editor::create(view)),
@@ -123,7 +127,7 @@ pub async fn render(view: &View) -> Page {
     page.unwrap_or_else(|error| failure(view, error))
 }
 
-fn failure(view: &View, error: ApiError) -> Page {
+pub fn failure(view: &View, error: ApiError) -> Page {
     let code = error.code();
     let is_transient_failure = error.is_transient();
     let title = match code {

@@ -6,7 +6,7 @@ use xebec_api::meta;
 
 use super::{
     buttons::Action,
-    events,
+    changes, events,
     object::Subject,
     tree::{self, Workloads},
     view::{Page, View, if_permitted},
@@ -15,6 +15,7 @@ use super::{
 use crate::{
     client::ApiError,
     model::{
+        failure::Failure,
         health::Health,
         table::Filter,
         text::{counted, timestamp},
@@ -67,9 +68,11 @@ pub async fn summary(view: &View, subject: &Subject, kind: Kind) -> Result<(Mark
     let tree = all.tree();
     let uids = tree.uids_from(meta::uid(object));
     let is_own = |event: &Value| uids.contains(meta::str_at(event, &["involvedObject", "uid"]));
+    let failure = Failure::of_workload(kind, object, &tree.pods_below(meta::uid(object)), view.now);
 
     let cards = html! {
         (rollout(kind, object))
+        (changes::before_failure(view, failure).await)
         (card("Pods", html! { div.tree { (tree.workload(view, kind, object, 0, true)) } }))
         @if kind.rolls_out() { (revisions(view, subject, kind).await?) }
     };

@@ -12,6 +12,7 @@ macro_rules! assets {
 }
 
 const ASSETS: &[(&str, &str, &str)] = assets! {
+    "changes.css": CSS,
     "components.css": CSS,
     "layout.css": CSS,
     "icon.svg": "image/svg+xml",

@@ -8,11 +8,13 @@ use super::pending;
 use crate::{
     client::ApiError,
     model::{
+        failure::Failure,
         pod::{Container, containers, termination},
         text::{plain, timestamp},
         url::{ObjectRef, with_query},
     },
     pages::{
+        changes,
         object::Subject,
         view::View,
         widgets::{age, badge, card, facts, link},
@@ -37,6 +39,7 @@ pub async fn summary(view: &View, subject: &Subject) -> Result<Markup, ApiError>
     Ok(html! {
         @if let Some(message) = pod["status"]["message"].as_str() { p.notice.failed { (message) } }
         @if node.is_empty() { (pending::reasons(view, pod).await?) }
+        (changes::before_failure(view, Failure::of_pod(pod, view.now)).await)
         @for one in containers(pod) { (container(view, one, logs.as_deref())) }
         (card("Placement", facts(list)))
     })
