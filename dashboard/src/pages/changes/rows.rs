@@ -158,7 +158,7 @@ impl<'a> Rows<'a> {
                 summary { "and with it " (counted(objects, "object")) }
                 ul.consequences {
                     @for consequence in &change.consequences {
-                        li { span.chip { (verb(consequence.action)) " " (number(consequence.objects)) " " (consequence.resource) } " " }
+                        li { span.chip { (consequence.resource) ": " (number(consequence.objects)) " " (verb(consequence.action)) } " " }
                     }
                     li { a href=(self.url(change.id)) { "List them" } }
                 }
