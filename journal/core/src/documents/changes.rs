@@ -108,9 +108,29 @@ pub struct Change {
     /// The ID of the change that this one is a consequence of.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<i64>,
+    /// That change. Both are set only if the user may see it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub caused_by: Option<Cause>,
     /// What is folded under it, as far as the user may list it.
     #[serde(default)]
     pub consequences: Vec<Consequence>,
+    /// Whether the server stopped counting them at its limit.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_have_more_consequences: bool,
+}
+
+/// The change from which another followed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Cause {
+    /// As [`Change::time`].
+    pub time: Timestamp,
+    /// As [`Change::author`].
+    pub author: Option<Author>,
+    /// As [`Change::action`].
+    pub action: Action,
+    /// As [`Change::object`].
+    pub object: ObjectRef,
 }
 
 /// The objects of one resource to which the same happened because of a change.

@@ -8,7 +8,7 @@ mod difference;
 mod journal;
 mod undo;
 
-pub use changes::{Change, ChangeList, ChangesQuery, Consequence, ObjectQuery, ObjectVersion, Unreadable};
+pub use changes::{Cause, Change, ChangeList, ChangesQuery, Consequence, ObjectQuery, ObjectVersion, Unreadable};
 pub use difference::{FieldDifference, FieldPath, FieldValue, PathStep};
 pub use journal::{BlocksQuery, JournalState, PurgeRequest, PurgeResult};
 pub use undo::{
