@@ -5,7 +5,8 @@ use clap::Subcommand;
 use futures::future::LocalBoxFuture;
 
 use super::{
-    CheckArgs, Location, certs, config, init, join, kubeconfig, member, reset, restore, status, support_bundle, upgrade,
+    CheckArgs, Location, certs, changes, config, init, join, kubeconfig, member, reset, restore, status,
+    support_bundle, upgrade,
 };
 use crate::{backup, machine::Machine};
 
@@ -18,6 +19,8 @@ pub enum Command {
     Join(join::Join),
     /// Show the masters, their leaders, certificates and backups, and what needs attention
     Status(status::StatusFlags),
+    /// Show who changed what and when, or an object as it was
+    Changes(Box<changes::ChangesFlags>),
     /// List or remove masters, or move the store's leadership
     Member(member::Member),
     /// Check, rotate or revoke certificates and keys
@@ -49,6 +52,7 @@ impl Command {
             Self::Init(flags) => Box::pin(init::run(*flags, check_args)),
             Self::Join(flags) => Box::pin(join::run(flags, check_args)),
             Self::Status(flags) => Box::pin(status::run(flags, check_args)),
+            Self::Changes(flags) => Box::pin(changes::run(*flags)),
             Self::Member(flags) => Box::pin(member::run(flags)),
             Self::Certs(flags) => Box::pin(certs::run(flags, check_args)),
             Self::Backup(location) => {

@@ -1,6 +1,7 @@
 //! The commands that install a cluster and keep it: `xebec init`, `join`, `status` and the others.
 
 pub mod certs;
+mod changes;
 mod command_line;
 pub mod config;
 mod config_apply;
@@ -14,6 +15,8 @@ mod install;
 pub mod join;
 mod join_master;
 pub(crate) mod join_node;
+mod journal_client;
+mod journal_output;
 pub mod kubeconfig;
 mod kubernetes_version;
 pub mod member;
