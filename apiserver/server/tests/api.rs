@@ -2,6 +2,7 @@
 
 mod aggregation;
 mod bulk;
+mod changes;
 mod clients;
 mod cluster_version;
 mod definitions;
