@@ -25,7 +25,7 @@ impl Client {
         Ok(Self(Builder::new_current_thread().enable_all().build()?))
     }
 
-    fn send(&self, host: &Host, server: Ipv4Addr, request: Request<Vec<u8>>, limit: Duration) -> Result<Value> {
+    pub fn send(&self, host: &Host, server: Ipv4Addr, request: Request<Vec<u8>>, limit: Duration) -> Result<Value> {
         let options = ConnectOptions {
             kubeconfig: Some(host.config_dir().join("admin.kubeconfig")),
             servers: vec![format!("https://{server}:6443")],

@@ -10,7 +10,7 @@ use xebec_installer_core::setting_classes::Setting;
 use super::{
     cluster::Cluster,
     diagnosis::{self, Fault},
-    settings,
+    point_in_time, settings,
     testbed::Testbed,
     years,
 };
@@ -50,6 +50,11 @@ pub struct JudgeFlags {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=3000))]
     #[arg(group = "judges", conflicts_with_all = ["faults", "seed", "time", "harm_time"])]
     days_off: Option<u16>,
+    /// With --installed: destroy all masters under writes. `xebec restore --at` must give exactly the objects of so many seeded
+    /// moments, 20 if no number is given, and `--at latest` must lack at most the last 10 s.
+    #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "20")]
+    #[arg(group = "judges", conflicts_with_all = ["faults", "time", "harm_time"])]
+    point_in_time: Option<u16>,
     /// With --diagnosis or --settings: how long a client must fail for that to count as harm, from 3s to 1h [default: 1m].
     #[arg(long, value_name = "DURATION", value_parser = harm_time, requires = "judges")]
     harm_time: Option<Duration>,
@@ -61,6 +66,7 @@ pub(super) enum Judge {
     Settings(Vec<Setting>),
     Years(u16),
     DaysOff(u16),
+    PointInTime(u16),
 }
 
 fn harm_time(text: &str) -> Result<Duration> {
@@ -86,6 +92,9 @@ impl Judge {
         if let Some(calendar) = flags.judges.years.map(Self::Years).or(flags.judges.days_off.map(Self::DaysOff)) {
             ensure!(xebec_chaos_clock::is_possible(), "hosts cannot have clocks of their own on this kind of machine");
             return Ok(Some(calendar));
+        }
+        if let Some(moments) = flags.judges.point_in_time {
+            return Ok(Some(Self::PointInTime(moments)));
         }
         if !flags.judges.diagnosis {
             return Ok(flags.judges.healthy.then_some(Self::Healthy));
@@ -118,6 +127,7 @@ impl Judge {
             Self::DaysOff(days) => {
                 Testbed::run(cluster, program, folder, |testbed| years::switch_off_for(testbed, days, folder))
             }
+            Self::PointInTime(moments) => point_in_time::run(cluster, moments, seed),
             Self::Healthy => Testbed::run(cluster, program, folder, |testbed| diagnosis::healthy(testbed, flags.time)),
         }
     }

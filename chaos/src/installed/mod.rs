@@ -5,7 +5,7 @@
 //!
 //! With `--slow`, the same hosts are tested on [slow] hardware instead, and with `--matrix` under each [gray failure](matrix).
 //! The [judges] add nodes and clients, and test what `status` says of a fault, and what `config apply` does with a harmful setting,
-//! or let the cluster live through [years].
+//! or let the cluster live through [years]. One more restores a [point in time](point_in_time).
 
 mod client;
 mod cluster;
@@ -17,6 +17,7 @@ mod ledger;
 mod matrix;
 mod operations;
 mod operator;
+mod point_in_time;
 mod round;
 mod runner;
 mod schedule;
