@@ -13,6 +13,7 @@ use xebec_client::{ConnectOptions, Connection, fence::FENCE_HEADER};
 
 /// Default timeout of a request; its outcome is then unknown.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+const MERGE_PATCH: &str = "application/merge-patch+json";
 
 /// The outcome of a request.
 #[derive(Clone, Debug)]
@@ -32,7 +33,10 @@ pub type Lines = Pin<Box<dyn Stream<Item = io::Result<String>> + Send>>;
 #[derive(Clone)]
 pub struct ApiClient {
     client: kube::Client,
-    impersonated: Option<&'static str>,
+    /// The headers of impersonation.
+    impersonated: Vec<(&'static str, String)>,
+    /// The `Content-Type` of a PATCH.
+    patch_type: &'static str,
     timeout: Duration,
 }
 
@@ -58,12 +62,18 @@ impl ApiClient {
             ..ConnectOptions::default()
         };
         let connection = Connection::open(options).await.context("cannot use the kubeconfig")?;
-        Ok(Self { client: connection.client()?, impersonated: None, timeout })
+        Ok(Self { client: connection.client()?, impersonated: Vec::new(), patch_type: MERGE_PATCH, timeout })
     }
 
     /// The same client, whose requests other than streams are made as this user.
-    pub(crate) fn impersonating(self, user: &'static str) -> Self {
-        Self { impersonated: Some(user), ..self }
+    pub(crate) fn impersonating(self, user: &str) -> Self {
+        Self { impersonated: vec![("Impersonate-User", user.to_owned())], ..self }
+    }
+
+    /// As [`Self::impersonating`], with all permissions.
+    pub(crate) fn impersonating_administrator(self, user: String) -> Self {
+        let impersonated = vec![("Impersonate-User", user), ("Impersonate-Group", "system:masters".to_owned())];
+        Self { impersonated, ..self }
     }
 
     /// Reads a path.
@@ -89,6 +99,12 @@ impl ApiClient {
     /// Changes an object by a merge patch, under a leadership's token.
     pub async fn patch_fenced(&self, path: &str, change: &Value, fence: &str) -> Outcome {
         self.send(Method::PATCH, path, Some(change), Some(fence)).await
+    }
+
+    /// As `kubectl apply --server-side --force-conflicts`.
+    pub(crate) async fn apply(&self, path: &str, manifest: &Value) -> Outcome {
+        let applier = Self { patch_type: "application/apply-patch+yaml", ..self.clone() };
+        applier.patch(&format!("{path}?fieldManager=chaos-apply&force=true"), manifest).await
     }
 
     /// Deletes an object or a collection.
@@ -128,15 +144,15 @@ impl ApiClient {
     ) -> Result<(u16, Value)> {
         let bytes = body.map(serde_json::to_vec).transpose()?.unwrap_or_default();
         let patches = method == Method::PATCH;
-        let content = if patches { "application/merge-patch+json" } else { "application/json" };
+        let content = if patches { self.patch_type } else { "application/json" };
 
         let mut request = Request::builder()
             .method(method)
             .uri(path)
             .header(header::CONTENT_TYPE, content)
             .header(header::ACCEPT, "application/json");
-        if let Some(user) = self.impersonated {
-            request = request.header("Impersonate-User", user);
+        for (name, value) in &self.impersonated {
+            request = request.header(*name, value.as_str());
         }
         if let Some(fence) = fence {
             request = request.header(FENCE_HEADER, fence);

@@ -3,7 +3,10 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use crate::history::{Action, Answer, Event, Facts, KeyEvent, WatchMessage, WatchStep};
+use crate::{
+    checks::plane::undone_object,
+    history::{Action, Answer, Event, Facts, KeyEvent, WatchMessage, WatchStep},
+};
 
 /// What has been looked at so far, and what was found.
 #[derive(Debug, Default)]
@@ -22,6 +25,8 @@ pub struct Live {
     bound: HashMap<String, String>,
     /// Up to when each uid was seen, and when it was deleted: resourceVersions.
     lives: HashMap<String, (u64, Option<u64>)>,
+    /// The objects that an undo may bring back. They are left to the full checker.
+    undone: HashSet<String>,
 }
 
 impl Live {
@@ -29,6 +34,7 @@ impl Live {
     pub fn see(&mut self, event: &Event) -> Option<String> {
         let wrong = match event {
             Event::Invoke { process, op, .. } => {
+                self.undone.extend(undone_object(op).map(str::to_owned));
                 self.open.insert(*process, op.clone());
                 None
             }
@@ -112,6 +118,10 @@ impl Live {
 
     /// Watchers report at different times, so either order can reveal a version after the deletion.
     fn lives(&mut self, event: &KeyEvent, facts: Option<&Facts>) -> Option<String> {
+        if self.undone.contains(&event.key) {
+            return None;
+        }
+
         let uid = facts.map(|facts| &facts.uid).or(event.uid.as_ref()).filter(|uid| !uid.is_empty())?;
         let (seen, deleted) = self.lives.entry(uid.clone()).or_default();
         if facts.is_some() {

@@ -19,4 +19,4 @@ pub use recovery::measure_recovery;
 pub(crate) use target::ClusterPlan;
 pub use target::{Choice, Target};
 pub use workloads::{PLANE_WORKLOADS, PlaneWorkload, WorkloadContext, find};
-pub(crate) use workloads::{all as all_workloads, write_register};
+pub(crate) use workloads::{all as all_workloads, defaults as default_workloads, write_register};

@@ -8,14 +8,17 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use xebec_chaos_core::{
-    checks::check_each,
+    checks::{check_each, undo},
     export,
     history::settings,
     report::{Results, faults_left_out, render},
     verdict::Judgement,
 };
 
-use super::flags::{Export, Flags};
+use super::{
+    flags::{Export, Flags},
+    recorder::read_rounds,
+};
 
 /// Checks `history.jsonl` in a run's folder, and writes `report.html`, `verdicts.json` and the exports beside it. Returns
 /// the results, a line for each reason for which faults were left out, and one for the checkers that had nothing to check.
@@ -39,7 +42,10 @@ pub(super) fn check_folder(folder: &Path, flags: &Flags) -> Result<(Results, Vec
         fs::write(folder.join(name), text).with_context(|| format!("failed to write {name}"))?;
     }
 
-    let verdicts = check_each(&history, &settings);
+    let rounds = read_rounds(&path).with_context(|| format!("cannot read {}", undo::ROUNDS_FILE))?;
+    let mut verdicts = check_each(&history, &settings);
+    verdicts.push(undo::check(&rounds, &history, &settings));
+
     fs::write(folder.join("report.html"), render(&history, &settings, &verdicts)).context("cannot write the report")?;
     let (empty, verdicts): (Vec<_>, Vec<_>) =
         verdicts.into_iter().partition(|verdict| verdict.outcome == Judgement::Empty);

@@ -72,7 +72,7 @@ pub struct Flags {
     /// Faults by name, comma-separated; `none` for none, `list` to list them [default: all that are possible].
     #[arg(long, value_delimiter = ',')]
     pub faults: Vec<String>,
-    /// Workloads by name, comma-separated; `none` for none, `list` to list them [default: all, with --endpoints all but `compaction`].
+    /// Workloads by name, comma-separated; `none` for none, `list` to list them [default: all but `undo`, with --endpoints all but `compaction`].
     #[arg(long, value_delimiter = ',')]
     pub workload: Vec<String>,
     /// Limit on requests per second, over all workloads [default: none].
@@ -252,7 +252,7 @@ impl Flags {
         }
         if self.workload.is_empty() {
             let is_theirs = self.kubeconfig.is_some();
-            return Ok(if is_theirs { PLANE_WORKLOADS.iter().collect() } else { plane::all_workloads().collect() });
+            return Ok(if is_theirs { PLANE_WORKLOADS.iter().collect() } else { plane::default_workloads().collect() });
         }
         let find = |name: &String| {
             plane::find(name)
@@ -480,6 +480,8 @@ mod tests {
             &["--installed", "--diagnosis", "--time=1m"],
             &["--installed", "--diagnosis", "--healthy"],
             &["--installed", "--healthy", "--faults=node-off"],
+            &["--point-in-time"],
+            &["--installed", "--point-in-time", "--time=1m"],
         ] {
             assert!(checked(arguments).is_err(), "{arguments:?}");
         }

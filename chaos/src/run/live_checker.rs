@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result};
 use tokio::{task::JoinHandle, time::Instant};
 use tokio_util::sync::CancellationToken;
 use xebec_chaos_core::{
-    checks::check_all,
+    checks::{check_all, undo},
     history::settings::read,
     verdict::{Judgement, Verdict},
 };
@@ -70,7 +70,8 @@ fn is_violated(recorder: &Recorder) -> Result<bool> {
     let (history, settings) = read(lines).context("cannot parse the history")?;
     // A search that gave up may be one that a longer history decides.
     let bad = |verdict: &Verdict| verdict.outcome == Judgement::Violated;
-    Ok(check_all(&history, &settings).iter().any(bad))
+    let rounds = recorder.rounds_so_far().context("cannot read the rounds of the undo workload")?;
+    Ok(bad(&undo::check(&rounds, &history, &settings)) || check_all(&history, &settings).iter().any(bad))
 }
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 
 use std::{
     collections::HashMap,
-    fs::File,
-    io::{self, BufWriter, Read as _, Take},
+    fs::{self, File},
+    io::{self, BufWriter, ErrorKind, Read as _, Take, Write as _},
     path::{Path, PathBuf},
     sync::{
         Mutex,
@@ -13,6 +13,7 @@ use std::{
 };
 
 use xebec_chaos_core::{
+    checks::undo::{ROUNDS_FILE, Round},
     history::{
         Event, Fault, FaultPhase, Header, Writer,
         settings::{self, RunSettings},
@@ -123,6 +124,29 @@ impl Recorder {
         }
     }
 
+    /// Adds a round of the `undo` workload. A failure is kept as by [`Recorder::record`].
+    pub(crate) fn record_round(&self, round: &Round) {
+        let append = || -> io::Result<()> {
+            let line = serde_json::to_string(round)? + "\n";
+            File::options()
+                .create(true)
+                .append(true)
+                .open(self.path.with_file_name(ROUNDS_FILE))?
+                .write_all(line.as_bytes())
+        };
+
+        let mut sink = self.sink.lock().expect("no recorder panics while it writes");
+        if let Err(error) = append() {
+            sink.error.get_or_insert(error);
+        }
+    }
+
+    /// The rounds up to now.
+    pub(super) fn rounds_so_far(&self) -> io::Result<Vec<Round>> {
+        let _no_writer = self.sink.lock().expect("no recorder panics while it writes");
+        read_rounds(&self.path)
+    }
+
     /// When a fault was healed, if it was.
     pub(crate) fn healed_at(&self, fault: u64) -> Option<u64> {
         self.sink.lock().expect("no recorder panics while it writes").healed.get(&fault).copied()
@@ -156,6 +180,14 @@ impl Recorder {
             Some(error) => Err(error),
             None => sink.writer.flush(),
         }
+    }
+}
+
+/// The rounds of the `undo` workload that lie beside a history, if any.
+pub(super) fn read_rounds(history: &Path) -> io::Result<Vec<Round>> {
+    match fs::read_to_string(history.with_file_name(ROUNDS_FILE)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        text => text?.lines().map(|line| serde_json::from_str(line).map_err(io::Error::from)).collect(),
     }
 }
 

@@ -124,6 +124,13 @@ impl<M: Clone> Client<M> {
         !self.stop.is_cancelled()
     }
 
+    /// Waits until the rate limit allows a request.
+    pub(crate) async fn wait_for_turn(&mut self) {
+        if let Some(pace) = &self.pace {
+            pace.turn(&self.stop).await;
+        }
+    }
+
     /// Records a request and its outcome; the answer, if there was one. A request that is not answered within `timeout`
     /// has an unknown outcome.
     pub async fn perform_within(
@@ -132,9 +139,7 @@ impl<M: Clone> Client<M> {
         action: Action,
         work: impl Future<Output = Result<Answer, Failure>>,
     ) -> Option<Answer> {
-        if let Some(pace) = &self.pace {
-            pace.turn(&self.stop).await;
-        }
+        self.wait_for_turn().await;
 
         let process = self.process;
         let recorder = Arc::clone(&self.recorder);

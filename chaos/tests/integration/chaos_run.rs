@@ -99,6 +99,16 @@ async fn a_control_plane_passes_all_checks_under_faults() -> Result<()> {
     flags(out.path(), &PLANE)?.run(CancellationToken::new()).await
 }
 
+/// The run is undecided, and so fails, with fewer than five undos.
+#[tokio::test(flavor = "multi_thread")]
+async fn wrong_writes_are_undone_under_faults() -> Result<()> {
+    let out = tempfile::tempdir()?;
+    let timing = [SHARED_MACHINE, SHORT_FAULTS, "--time=35s", "--seed=1", "--request-timeout=10s"];
+    let load = ["--hollow=1", "--workload=undo", "--faults=kill-leader,kill-controllers"];
+
+    flags(out.path(), &[&timing[..], &load].concat())?.run(CancellationToken::new()).await
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn five_members_serve_on_slow_hardware_and_through_partial_partitions() -> Result<()> {
     let out = tempfile::tempdir()?;

@@ -1,6 +1,6 @@
 //! The bugs, and which runs find them.
 
-use xebec_failpoints::{AvailabilityBug, Failpoint};
+use xebec_failpoints::{AvailabilityBug, Failpoint, journal};
 
 /// What a chaos run works on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,9 +51,10 @@ const fn plane(workloads: &'static str, seconds: u64) -> Run {
 
 /// Runs without a bug: nothing injected, nothing found. Otherwise what is found in the others would say nothing. Tests run all
 /// faults there are elsewhere (`chaos/tests/integration/chaos_run.rs`), so that these are short there.
-pub const CLEAN: [Run; 3] = [
+pub const CLEAN: [Run; 4] = [
     store("register,set,append,lock,election,watch,lease", "kill-leader,leader-alone,power-loss-all", 45),
     plane("api-register,objects,leadership,bindings,quotas,evictions", 30),
+    plane("undo", 20),
     Run { faults: "quorum-lost,node-lost", ..plane("deployments", 80) },
 ];
 
@@ -64,7 +65,7 @@ pub const CLEAN_QUICK: [Run; 2] = [
 ];
 
 /// All of them.
-pub const CASES: [Case; 19] = [
+pub const CASES: [Case; 20] = [
     Case {
         bug: Failpoint::AcknowledgeBeforeQuorum.name(),
         about: "acknowledges a write before a quorum has it on disk",
@@ -164,6 +165,13 @@ pub const CASES: [Case; 19] = [
         is_simulated: false,
     },
     Case {
+        bug: journal::DROPS_CHANGE,
+        about: "the journal leaves out one revision in seven, and reports no gap",
+        run: plane("undo", 20),
+        is_quick: true,
+        is_simulated: false,
+    },
+    Case {
         bug: Failpoint::SkipNodeGraceReset.name(),
         about: "a new leader of the controllers counts the masters' outage against the nodes",
         run: Run { faults: "quorum-lost", ..plane("deployments", 80) },
@@ -208,7 +216,7 @@ mod tests {
     #[test]
     fn every_bug_has_a_run_that_finds_it() {
         let failpoints = Failpoint::LIST.iter().map(|bug| bug.name());
-        for bug in failpoints.chain(AvailabilityBug::ALL.map(AvailabilityBug::name)) {
+        for bug in failpoints.chain(AvailabilityBug::ALL.map(AvailabilityBug::name)).chain([journal::DROPS_CHANGE]) {
             assert_eq!(CASES.iter().filter(|case| case.bug == bug).count(), 1, "{bug}");
         }
     }

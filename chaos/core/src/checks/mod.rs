@@ -8,6 +8,7 @@ pub mod panics;
 pub mod plane;
 pub mod revisions;
 pub mod set;
+pub mod undo;
 pub mod watch;
 
 mod all;

@@ -244,7 +244,9 @@ pub(super) fn longest_standstill(history: &History, from: u64, until: u64) -> u6
 fn awaited(history: &History) -> BTreeMap<String, Vec<u64>> {
     let mut tasks: BTreeMap<String, Vec<u64>> = BTreeMap::new();
     for operation in history.operations.iter().filter(|operation| operation.answer().is_some()) {
-        if let Action::Await { task, .. } = &operation.action {
+        if let Action::Await { task, .. } = &operation.action
+            && crate::checks::plane::undone_object(&operation.action).is_none()
+        {
             tasks.entry(task.clone()).or_default().extend(operation.completed);
         }
     }

@@ -9,7 +9,7 @@ use rand::RngExt as _;
 use serde_json::{Value, json};
 use xebec_api::{meta, resource};
 
-use super::{ESTABLISH_PAUSE, WorkloadContext, establish};
+use super::{WorkloadContext, establish, remove};
 use crate::{
     api::{ApiClient, Outcome},
     workloads::Client,
@@ -45,11 +45,11 @@ pub async fn run(mut client: Client<ApiClient>, stage: Arc<WorkloadContext>) {
         // The pods too, whose grace periods may be years.
         let pods = format!("/api/v1/namespaces/{namespace}/pods");
         for path in paths.iter().chain([&pods]) {
-            delete(&mut client, &stage, path).await;
+            remove(&mut client, &stage, path).await;
         }
     }
 
-    delete(&mut client, &stage, &format!("/api/v1/namespaces/{namespace}")).await;
+    remove(&mut client, &stage, &format!("/api/v1/namespaces/{namespace}")).await;
     eprintln!("extreme-objects: {created} of {submitted} were created");
 }
 
@@ -72,16 +72,4 @@ fn collection(object: &Value, namespace: &str) -> Option<String> {
     let resource = resource::find_kind(&meta::gvk(object).ok()?)?;
     let root = if resource.group.is_empty() { "api" } else { "apis" };
     Some(format!("/{root}/{}/namespaces/{namespace}/{}", object["apiVersion"].as_str()?, resource.plural))
-}
-
-/// Tries one server after the other, until the run's deadline.
-async fn delete(client: &mut Client<ApiClient>, stage: &WorkloadContext, path: &str) {
-    let path = format!("{path}?gracePeriodSeconds=0&propagationPolicy=Background");
-    while !stage.deadline.is_cancelled() {
-        if let Outcome::Done(_) | Outcome::Refused(404, _) = client.at().delete(&path).await {
-            return;
-        }
-        client.move_on();
-        tokio::time::sleep(ESTABLISH_PAUSE).await;
-    }
 }

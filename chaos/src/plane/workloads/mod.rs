@@ -12,6 +12,7 @@ mod probes;
 mod quotas;
 mod registers;
 mod services;
+mod undo;
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
@@ -150,9 +151,23 @@ static EXTREME_OBJECTS: PlaneWorkload = PlaneWorkload {
     work: |client, stage| Box::pin(extreme::run(client, stage)),
 };
 
+/// Needs a journal, which earlier releases lack, so it runs only if it is named.
+static UNDO: PlaneWorkload = PlaneWorkload {
+    name: xebec_chaos_core::checks::undo::WORKLOAD,
+    about: "wrong writes among right ones, and their undo; only if it is named",
+    clients: 3,
+    measures: false,
+    work: |client, stage| Box::pin(undo::run(client, stage)),
+};
+
+/// The workloads of a cluster of our own, unless others are named.
+pub(crate) fn defaults() -> impl Iterator<Item = &'static PlaneWorkload> {
+    PLANE_WORKLOADS.iter().chain([&EXTREME_OBJECTS])
+}
+
 /// Every workload there is.
 pub(crate) fn all() -> impl Iterator<Item = &'static PlaneWorkload> {
-    PLANE_WORKLOADS.iter().chain([&EXTREME_OBJECTS])
+    defaults().chain([&UNDO])
 }
 
 /// The workload of a name.
@@ -224,6 +239,18 @@ async fn establish(
         client.rest(ESTABLISH_PAUSE).await;
     }
     None
+}
+
+/// Deletes at once, outside the history. Tries one server after the other, until the run's deadline.
+async fn remove(client: &mut Client<ApiClient>, stage: &WorkloadContext, path: &str) {
+    let path = format!("{path}?gracePeriodSeconds=0&propagationPolicy=Background");
+    while !stage.deadline.is_cancelled() {
+        if let Outcome::Done(_) | Outcome::Refused(404, _) = client.at().delete(&path).await {
+            return;
+        }
+        client.move_on();
+        tokio::time::sleep(ESTABLISH_PAUSE).await;
+    }
 }
 
 fn message(status: &Value) -> &str {

@@ -1,11 +1,11 @@
-//! UID checker: a UID is created once, and never reappears after its deletion.
+//! UID checker: a UID is created once, and reappears after its deletion only by an undo, once for each.
 
 use std::collections::{BTreeMap, HashMap};
 
 use super::{
     STORE,
     observed::{Version, versions},
-    violation,
+    undone_object, violation,
 };
 use crate::{
     history::{Action, History},
@@ -21,6 +21,9 @@ struct Life {
     death: Option<(u64, Bar)>,
     /// The first observation after its deletion.
     ghost: Option<(u64, Bar)>,
+    /// The undos of its object that had begun when it was last seen, and how many of them have brought it back.
+    undos: usize,
+    returns: usize,
 }
 
 impl Life {
@@ -28,9 +31,17 @@ impl Life {
         self.death.get_or_insert_with(|| (version.revision, version.bar(how)));
     }
 
-    /// Records an observation; they arrive in revision order.
-    fn seen(&mut self, revision: u64, bar: impl FnOnce() -> Bar) {
-        if self.ghost.is_none() && self.death.as_ref().is_some_and(|(death, _)| *death < revision) {
+    /// Records an observation; they arrive in revision order. So many `undos` of the object had begun by then.
+    fn seen(&mut self, revision: u64, undos: usize, bar: impl FnOnce() -> Bar) {
+        self.undos = self.undos.max(undos);
+        if self.ghost.is_some() || self.death.as_ref().is_none_or(|(death, _)| *death >= revision) {
+            return;
+        }
+
+        if self.returns < undos {
+            self.returns += 1;
+            self.death = None;
+        } else {
             self.ghost = Some((revision, bar()));
         }
     }
@@ -39,6 +50,11 @@ impl Life {
 /// Whether no uid that was deleted appeared again, and none was created at two revisions; by what watchers saw, what
 /// clients were told of their creations, and what was there in the end.
 pub fn lives(history: &History) -> Verdict {
+    let undos = undos(history);
+    let undos_by = |object: &str, time: u64| {
+        undos.get(object).map_or(0, |begins| begins.iter().filter(|begun| **begun <= time).count())
+    };
+
     let mut lives: BTreeMap<String, Life> = BTreeMap::new();
     // The current UID of each name.
     let mut named: HashMap<&str, String> = HashMap::new();
@@ -53,7 +69,7 @@ pub fn lives(history: &History) -> Verdict {
                 }
 
                 let life = lives.entry(facts.uid.clone()).or_default();
-                life.seen(version.revision, || version.bar(&facts.uid));
+                life.seen(version.revision, undos_by(version.object, version.time()), || version.bar(&facts.uid));
                 if version.is_creation() {
                     life.births.entry(version.revision).or_insert_with(|| version.bar("created"));
                 }
@@ -80,13 +96,24 @@ pub fn lives(history: &History) -> Verdict {
     for (object, facts) in &history.facts {
         let revision = history.finals.get(STORE).and_then(|store| store.get(object));
         if let (Some(life), Some(revision)) = (lives.get_mut(&facts.uid), revision) {
-            life.seen(*revision, || in_the_end(object, *revision, life_end(history)));
+            life.seen(*revision, undos_by(object, u64::MAX), || in_the_end(object, *revision, life_end(history)));
         }
     }
 
     let violations: Vec<_> =
         lives.iter().flat_map(|(uid, life)| [twice(uid, life), back(uid, life)]).flatten().collect();
     Verdict::new("lives", lives.len(), format!("{} uids", lives.len()), violations)
+}
+
+/// When the undos of each object began.
+fn undos(history: &History) -> HashMap<&str, Vec<u64>> {
+    let mut begins: HashMap<&str, Vec<u64>> = HashMap::new();
+    for operation in history.operations.iter().filter(|operation| !operation.failed()) {
+        if let Some(object) = undone_object(&operation.action) {
+            begins.entry(object).or_default().push(operation.invoked);
+        }
+    }
+    begins
 }
 
 /// The last moment that anything was told.
@@ -100,7 +127,7 @@ fn in_the_end(object: &str, revision: u64, time: u64) -> Bar {
 }
 
 fn twice(uid: &str, life: &Life) -> Option<Violation> {
-    if life.births.len() < 2 {
+    if life.births.len() < 2 + life.undos {
         return None;
     }
     let revisions: Vec<_> = life.births.keys().map(u64::to_string).collect();
@@ -181,6 +208,20 @@ mod tests {
         assert_eq!(found(vec![modified("a", 5), modified("b", 7), modified("a", 9)]), ["uid-resurrected"]);
         let both = ["uid-created-twice", "uid-resurrected"];
         assert_eq!(found(vec![added("a", 5), deleted(Some("a"), 7), added("a", 9), deleted(Some("a"), 11)]), both);
+    }
+
+    #[test]
+    fn only_an_undo_brings_a_uid_back_and_only_once() {
+        let with_undo = |begun, events: &[KeyEvent]| {
+            let undo = crate::checks::plane::undo_of(OBJECT.into());
+            judge(&History { operations: vec![ok(0, begun, 20, undo, Answer::default())], ..seen(events.to_vec()) })
+        };
+        let events = [added("a", 5), deleted(Some("a"), 7), added("a", 9), deleted(Some("a"), 11), added("a", 13)];
+
+        let both = ["uid-created-twice", "uid-resurrected"];
+        assert!(with_undo(8, &events[..4]).is_empty());
+        assert_eq!(with_undo(10, &events[..4]), both);
+        assert_eq!(with_undo(8, &events), both);
     }
 
     #[test]

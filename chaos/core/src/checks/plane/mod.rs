@@ -20,12 +20,27 @@ pub use path::path;
 pub use pods::pods;
 
 use crate::{
-    history::Operation,
+    history::{Action, Operation},
     verdict::{Bar, Timeline, Violation},
 };
 
 /// The source of the final content that all others must equal.
 const STORE: &str = "store";
+/// The task of the `await` that stands for an undo. Format 1 can gain no action.
+const UNDONE: &str = "undone";
+
+/// An undo that may bring this deleted object back, with its UID.
+pub fn undo_of(object: String) -> Action {
+    Action::Await { task: UNDONE.to_owned(), object }
+}
+
+/// The object of an [undo](undo_of).
+pub(crate) fn undone_object(action: &Action) -> Option<&str> {
+    match action {
+        Action::Await { task, object } if task == UNDONE => Some(object),
+        _ => None,
+    }
+}
 
 /// A violation that operations and what watchers saw show together; the last of them is the one to blame.
 fn violation(anomaly: &str, explanation: String, operations: &[&Operation], mut seen: Vec<Bar>) -> Violation {

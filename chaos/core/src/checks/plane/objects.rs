@@ -1,9 +1,9 @@
-//! Objects: what was acknowledged stays, what is deleted stays deleted, reads are consistent, finalizers and owners are
-//! honoured, and every cache equals the store in the end.
+//! Objects: what was acknowledged stays, what is deleted stays deleted until an undo, reads are consistent, finalizers and
+//! owners are honoured, and every cache equals the store in the end.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use super::{STORE, observed::versions, violation};
+use super::{STORE, observed::versions, undone_object, violation};
 use crate::{
     history::{Action, History, Operation},
     verdict::{Timeline, Verdict, Violation},
@@ -26,6 +26,9 @@ pub fn objects(history: &History) -> Verdict {
             | Action::Update { object, .. }
             | Action::Remove { object }
             | Action::LetGo { object } => stories.entry(object).or_default().changes.push(operation),
+            Action::Await { object, .. } if creates(operation) => {
+                stories.entry(object).or_default().changes.push(operation);
+            }
             Action::Get { object } if operation.answer().is_some() => {
                 stories.entry(object).or_default().gets.push(operation);
             }
@@ -59,7 +62,7 @@ fn removes(operation: &Operation) -> bool {
 }
 
 fn creates(operation: &Operation) -> bool {
-    matches!(operation.action, Action::Create { .. })
+    matches!(operation.action, Action::Create { .. }) || undone_object(&operation.action).is_some()
 }
 
 fn revision(operation: &Operation) -> Option<u64> {

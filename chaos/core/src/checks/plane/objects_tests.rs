@@ -41,6 +41,15 @@ fn found(operations: Vec<Operation>, finals: &[(&str, &[u64])]) -> Vec<String> {
 }
 
 #[test]
+fn a_deleted_object_is_back_only_after_an_undo() {
+    let undo = |begin| at(begin, crate::checks::plane::undo_of(OBJECT.into()), None);
+
+    assert!(found(vec![create(0, 5), remove(2), undo(4)], &[("store", &[9])]).is_empty());
+    assert_eq!(found(vec![create(0, 5), remove(2), undo(4)], &[("store", &[])]), ["object-lost"]);
+    assert_eq!(found(vec![create(0, 5), undo(2), remove(4)], &[("store", &[9])]), ["object-resurrected"]);
+}
+
+#[test]
 fn acknowledged_objects_survive() {
     assert!(found(vec![create(0, 5), update(2, 7)], &[("store", &[7])]).is_empty());
     assert!(found(vec![create(0, 5)], &[("store", &[9])]).is_empty());
