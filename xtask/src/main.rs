@@ -185,6 +185,8 @@ enum Bench {
     #[command(after_help = "--phases NAMES --memory-mib N (4096) --large-objects N (500) --small-objects N (100000) \
         --informers N (1000) --seconds N (15) --nodes N (10)")]
     Neighbors(Forwarded),
+    /// The time in which `xebec changes` finds one removed label among 200,000 changes
+    Changes(bench::changes::Flags),
     /// The store's write gap after its leader is killed and after it loses power, beside another build's
     Failover(bench::failover::Flags),
     /// The store: the same workloads on three Xebec members and three etcd members, as a table of ratios
@@ -257,6 +259,7 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::Bench { what: Bench::Apiserver(Forwarded { words }) } => bench::control_plane::apiserver(&words),
         Command::Bench { what: Bench::Scale(Forwarded { words }) } => bench::control_plane::scale(&words),
         Command::Bench { what: Bench::Neighbors(Forwarded { words }) } => bench::control_plane::neighbors(&words),
+        Command::Bench { what: Bench::Changes(flags) } => bench::changes::run(&flags),
         Command::Bench { what: Bench::Failover(flags) } => bench::failover::run(&flags),
         Command::Bench { what: Bench::Store { against, options } } => bench::store::run(against.as_deref(), &options),
     }

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Each step's name and its arguments to xtask; the short ones first. `PREVIOUS`, `THIS` and `OUT` stand for paths.
-const STEPS: [(&str, &str); 37] = [
+const STEPS: [(&str, &str); 41] = [
     ("tutorial", "tutorial"),
     ("ingress", "ingress"),
     ("upgrade", "upgrade --previous PREVIOUS"),
@@ -30,6 +30,10 @@ const STEPS: [(&str, &str); 37] = [
     ("fleet", "fleet"),
     ("agent-upgrade", "agent-upgrade"),
     ("addons", "addons"),
+    ("undo", "undo"),
+    ("changes", "bench changes --changes 50000"),
+    ("point-in-time", "chaos --installed --point-in-time 5 --out OUT"),
+    ("chaos-undo", "chaos --hollow --workload undo --fault-duration 4s --time 1m --out OUT"),
     ("clients", "clients"),
     ("parity-api", "parity api"),
     ("parity-node", "parity node"),

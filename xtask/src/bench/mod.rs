@@ -1,5 +1,6 @@
 //! Measurements.
 
+pub mod changes;
 pub mod cluster;
 pub mod control_plane;
 pub mod failover;

@@ -79,6 +79,27 @@ pub fn patroni() -> Result<PathBuf> {
     Ok(pip.ancestors().nth(2).context("pip is in no environment")?.to_owned())
 }
 
+/// The prefix of a conda environment with PostgreSQL alone.
+pub fn postgresql() -> Result<PathBuf> {
+    let psql = from_conda_forge("postgresql", "postgresql=17", "psql")?;
+    Ok(psql.ancestors().nth(2).context("psql is in no environment")?.to_owned())
+}
+
+/// Helm.
+pub fn helm() -> Result<PathBuf> {
+    from_conda_forge("helm", "kubernetes-helm=4.2.0", "helm")
+}
+
+/// Argo CD's client, which is each of its servers too.
+pub fn argo_cd() -> Result<PathBuf> {
+    from_conda_forge("argo-cd", "argocd-cli=3.4.3", "argocd")
+}
+
+/// Redis, for Argo CD.
+pub fn redis() -> Result<PathBuf> {
+    from_conda_forge("argo-cd", "redis-server=8.8.0", "redis-server")
+}
+
 /// Builds the main package of a Go module of the checkout.
 pub fn go_build(module: &str, binary: &Path) -> Result<()> {
     succeed(go(module)?.arg("build").args(STRIPPED).arg("-o").arg(binary).arg("."))

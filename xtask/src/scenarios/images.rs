@@ -1,6 +1,9 @@
 //! Stand-ins for published images, made from the same programs. They are kept in the cache.
 
-use std::{fs, path::PathBuf};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context as _, Result};
 use serde_json::json;
@@ -10,7 +13,7 @@ use crate::{
     build::{self, Need},
     conformance::{
         images,
-        oci::{Layer, Store},
+        oci::{Layer, Store, Tree},
         programs,
     },
 };
@@ -19,6 +22,9 @@ use crate::{
 pub const KUBERNETES_VERSION: &str = "v1.34.3";
 /// As the installer's manifest has it.
 pub const TRAEFIK: &str = "traefik:v3.7.23";
+/// What a conda environment takes from the machine's C library.
+const SYSTEM_LIBRARIES: [&str; 6] =
+    ["libdl.so.2", "libm.so.6", "libpthread.so.0", "libresolv.so.2", "librt.so.1", "libutil.so.1"];
 
 pub fn busybox() -> Result<PathBuf> {
     cached("busybox", |_, _| Ok(()))
@@ -31,6 +37,13 @@ pub fn applications() -> Result<PathBuf> {
 pub fn write_traefik(store: &Store, base: &Layer) -> Result<()> {
     let traefik = store.layer(|tree| tree.program(&programs::traefik()?, "/usr/bin/traefik"))?;
     store.image(TRAEFIK, &[base, &traefik], json!({"Entrypoint": ["traefik"]}))
+}
+
+pub fn postgresql() -> Result<PathBuf> {
+    cached("postgresql", |store, base| {
+        let layer = store.layer(|tree| copy_environment(tree, &programs::postgresql()?))?;
+        store.image("postgres:1", &[base, &layer], json!({"Entrypoint": ["postgres"], "User": "nobody"}))
+    })
 }
 
 /// What kubeadm pulls.
@@ -61,6 +74,19 @@ pub fn kubernetes() -> Result<PathBuf> {
         }
         Ok(())
     })
+}
+
+/// Copies a conda environment to the same path, which its programs have built in.
+pub fn copy_environment(tree: &Tree, prefix: &Path) -> Result<()> {
+    let prefix = prefix.to_string_lossy();
+    shell::run("cp", &["--archive", &prefix, &tree.at(&prefix)?.to_string_lossy()])?;
+    tree.link("/usr/local/bin", &format!("{prefix}/bin"))?;
+
+    for name in SYSTEM_LIBRARIES {
+        let path = format!("/lib/{}-linux-gnu/{name}", std::env::consts::ARCH);
+        tree.program(Path::new(&path), &path)?;
+    }
+    Ok(())
 }
 
 /// A directory with `pause`, `busybox`, and what `add` writes.

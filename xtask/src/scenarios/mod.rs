@@ -1,7 +1,10 @@
 //! Scenarios that follow the manual on machines made of namespaces (`docs/testing/scenarios.md`).
 
 mod addons;
+mod argo_cd;
+mod compaction;
 mod faults;
+mod helm;
 mod images;
 mod ingress;
 mod kubeadm;
@@ -9,9 +12,12 @@ mod poll;
 mod stock_cluster;
 mod testbed;
 mod tutorial;
+mod undo;
 mod upgrade;
 mod upgrade_files;
+mod upgrade_journal;
 mod upgrade_ledger;
+pub mod workstation;
 mod writer;
 
 use std::path::PathBuf;
@@ -35,6 +41,8 @@ pub enum Scenario {
     Kubeadm(Flags),
     /// Run the commands of docs/tutorial.md, and compare their output with the page
     Tutorial(Flags),
+    /// Delete a namespace with a database, a CRD, a Helm release and an application of Argo CD, and undo each
+    Undo(undo::Flags),
     /// Install the last release, and take it to this build and the newest Kubernetes version and back, under faults
     Upgrade {
         /// The last release's `xebec`
@@ -66,6 +74,7 @@ impl Scenario {
             Self::Ingress(flags) => Testbed::run("ingress", flags, &images::applications()?, ingress::run),
             Self::Kubeadm(flags) => Testbed::run("kubeadm", flags, &images::kubernetes()?, kubeadm::run),
             Self::Tutorial(flags) => Testbed::run("tutorial", flags, &images::applications()?, tutorial::run),
+            Self::Undo(flags) => undo::run(flags),
             Self::Upgrade { previous, faults, flags } => {
                 Testbed::run("upgrade", flags, &images::busybox()?, |testbed| upgrade::run(testbed, previous, faults))
             }

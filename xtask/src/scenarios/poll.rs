@@ -8,9 +8,12 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::lifecycle::hosts::Host;
+use super::testbed::STEP_MAX;
+use crate::{lifecycle::hosts::Host, wait};
 
 const PAUSE: Duration = Duration::from_millis(250);
+
+type Request<'a> = dyn Fn() -> Result<String> + Sync + 'a;
 
 #[derive(Default)]
 pub struct Polls {
@@ -23,24 +26,30 @@ pub struct Polls {
 impl Polls {
     /// Repeats `command` from before `work` until after it. The first and the last run must succeed.
     pub fn during(client: &Host, command: &str, work: impl FnOnce() -> Result<()>) -> Result<Self> {
-        client.eventually(command)?;
+        Self::repeating(&|| client.script(command), work)
+    }
+
+    /// As [`Self::during`], for any request.
+    pub fn repeating(request: &Request<'_>, work: impl FnOnce() -> Result<()>) -> Result<Self> {
+        let until_it_succeeds = || wait::until("the client's request succeeds", STEP_MAX, request);
+        until_it_succeeds()?;
         let is_done = AtomicBool::new(false);
 
         thread::scope(|scope| {
-            let poller = scope.spawn(|| Self::repeat(client, command, &is_done));
-            let result = work().and_then(|()| client.eventually(command));
+            let poller = scope.spawn(|| Self::repeat(request, &is_done));
+            let result = work().and_then(|()| until_it_succeeds());
             is_done.store(true, Ordering::Relaxed);
             result.and(poller.join().ok().context("the client panicked"))
         })
     }
 
-    fn repeat(client: &Host, command: &str, is_done: &AtomicBool) -> Self {
+    fn repeat(request: &Request<'_>, is_done: &AtomicBool) -> Self {
         let mut polls = Self::default();
         let mut last_success = Instant::now();
 
         while !is_done.load(Ordering::Relaxed) {
             thread::sleep(PAUSE);
-            let result = client.script(command);
+            let result = request();
             polls.longest_gap = polls.longest_gap.max(last_success.elapsed());
             match result {
                 Ok(_) => {

@@ -4,6 +4,7 @@
 //! One master is killed or cut off during each command, and between some. A command that this stops is run again, as by an operator.
 //! After each step every master must serve the expected version and have all acknowledged writes, every container must still be the
 //! same process, new pods must start, and the [ledger](super::upgrade_ledger) must have its data and its isolation.
+//! In the end the masters take this build again, for the sake of the [journal](super::upgrade_journal).
 
 use std::{
     collections::BTreeSet,
@@ -17,9 +18,11 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 
 use super::{
+    compaction,
     faults::{FaultFlags, Faults},
     poll::Polls,
     testbed::{STEP_MAX, Testbed, join_commands},
+    upgrade_journal,
     upgrade_ledger::Ledger,
     writer::Writer,
 };
@@ -64,6 +67,7 @@ struct Upgrade<'a> {
 }
 
 pub fn run(testbed: &mut Testbed, previous: &Path, faults: &FaultFlags) -> Result<()> {
+    compaction::install_etcdctl()?;
     let faults = Faults::new(faults);
     let previous = copy_package(testbed, previous, "xebec-previous")?;
     let current = copy_package(testbed, &testbed.xebec, "xebec-current")?;
@@ -89,11 +93,14 @@ pub fn run(testbed: &mut Testbed, previous: &Path, faults: &FaultFlags) -> Resul
     };
     upgrade.deploy()?;
 
+    let mut recorded = 0;
     let writes = Polls::during(&writer.host, &writer.command, || {
         let newer_containers = upgrade.go_forward()?;
+        recorded = upgrade_journal::change(&masters, &writer)?;
         upgrade.go_back(&newer_containers)
     })?;
-    upgrade.finish(writes.longest_gap)
+    upgrade.finish(writes.longest_gap)?;
+    upgrade.go_forward_again(recorded)
 }
 
 /// A build during the run cannot replace the copy, and the hosts share it by hard links.
@@ -206,6 +213,17 @@ impl Upgrade<'_> {
         }
         ensure!(longest_write_gap <= WRITE_GAP_MAX, "no write was acknowledged for {longest_write_gap:.1?}");
         ensure!(self.failed_visits.is_empty(), "the guestbook failed:\n{}", self.failed_visits.join("\n"));
+        Ok(())
+    }
+
+    /// `recorded` is the revision of a change from before the way back.
+    fn go_forward_again(&self, recorded: i64) -> Result<()> {
+        let compacted = upgrade_journal::change_and_compact(&self.masters[0])?;
+        self.masters.iter().try_for_each(|master| install(master, &self.current))?;
+        self.run_command("xebec upgrade")?;
+
+        let printed = upgrade_journal::check(self.masters, self.writer, recorded, compacted)?;
+        self.testbed.report(&format!("the masters run this build again, with their history:\n{printed}"));
         Ok(())
     }
 

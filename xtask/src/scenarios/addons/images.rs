@@ -1,20 +1,15 @@
 //! The add-ons' images, made from packages.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::Result;
 use serde_json::json;
-use xebec_machine::shell;
 
 use crate::{
     build,
-    conformance::{csi_driver, oci::Tree, programs, suite},
-    scenarios::images::{TRAEFIK, cached, write_traefik},
+    conformance::{csi_driver, programs, suite},
+    scenarios::images::{TRAEFIK, cached, copy_environment, write_traefik},
 };
-
-/// What a conda environment takes from the machine's C library.
-const SYSTEM_LIBRARIES: [&str; 6] =
-    ["libdl.so.2", "libm.so.6", "libpthread.so.0", "libresolv.so.2", "librt.so.1", "libutil.so.1"];
 
 pub fn ensure() -> Result<PathBuf> {
     cached(&format!("addons-{TRAEFIK}"), |store, base| {
@@ -31,17 +26,4 @@ pub fn ensure() -> Result<PathBuf> {
         let patroni = store.layer(|tree| copy_environment(tree, &programs::patroni()?))?;
         store.image("patroni:1", &[base, &patroni], json!({"Entrypoint": ["patroni"], "User": "nobody"}))
     })
-}
-
-/// To the same path, which its programs have built in.
-fn copy_environment(tree: &Tree, prefix: &Path) -> Result<()> {
-    let prefix = prefix.to_string_lossy();
-    shell::run("cp", &["--archive", &prefix, &tree.at(&prefix)?.to_string_lossy()])?;
-    tree.link("/usr/local/bin", &format!("{prefix}/bin"))?;
-
-    for name in SYSTEM_LIBRARIES {
-        let path = format!("/lib/{}-linux-gnu/{name}", std::env::consts::ARCH);
-        tree.program(Path::new(&path), &path)?;
-    }
-    Ok(())
 }
