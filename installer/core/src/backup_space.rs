@@ -6,6 +6,8 @@ const KEPT_FREE_BYTES_MAX: u64 = 256 << 20;
 const KEPT_FREE_DISK_PART: u64 = 4;
 /// A backup's peak, in sizes of the store: the snapshot, which is not compressed and counts twice, the archive, and its copy.
 const STORE_SIZES_NEEDED: u64 = 4;
+/// The journal's copy leaves room for this many archives. Each is written before an old one is deleted.
+const ARCHIVES_RESERVED: u64 = 2;
 
 #[derive(Debug)]
 pub struct Observation {
@@ -13,7 +15,7 @@ pub struct Observation {
     pub free_bytes: u64,
     pub total_bytes: u64,
     pub store_bytes: u64,
-    /// The sizes of the scheduled archives on that disk, oldest first.
+    /// The sizes of the journal's copy and then of the scheduled archives on that disk, each oldest first.
     pub archive_bytes: Vec<u64>,
 }
 
@@ -27,7 +29,7 @@ pub struct Decision {
 
 /// The newest archive always stays. Older ones go only if that lets the backup fit, or if the store needs their space.
 pub fn decide(seen: &Observation) -> Decision {
-    let kept_free = KEPT_FREE_BYTES_MAX.min(seen.total_bytes / KEPT_FREE_DISK_PART);
+    let kept_free = kept_free(seen.total_bytes);
     let needed = kept_free.saturating_add(seen.store_bytes.saturating_mul(STORE_SIZES_NEEDED));
     let expendable = seen.archive_bytes.split_last().map_or(&[][..], |(_, older)| older);
     let can_fit = seen.free_bytes + expendable.iter().sum::<u64>() >= needed;
@@ -40,6 +42,15 @@ pub fn decide(seen: &Observation) -> Decision {
         expire += 1;
     }
     Decision { expire, lacking_bytes: needed.saturating_sub(free_bytes) }
+}
+
+/// What the journal's copy leaves free on the disk of a backup directory. Some network file systems report a size of zero.
+pub fn journal_reserve(total_bytes: u64, archive_bytes: u64) -> u64 {
+    kept_free(total_bytes).saturating_add(archive_bytes.saturating_mul(ARCHIVES_RESERVED)).min(total_bytes)
+}
+
+fn kept_free(total_bytes: u64) -> u64 {
+    KEPT_FREE_BYTES_MAX.min(total_bytes / KEPT_FREE_DISK_PART)
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ pub mod extensions;
 pub mod hardening;
 pub mod harmful_settings;
 pub mod health;
+pub mod journal_files;
 pub mod kubeadm;
 pub mod manifest_sync;
 pub mod manifests;

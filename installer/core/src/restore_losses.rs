@@ -90,6 +90,16 @@ pub fn of_volumes(volumes: &Volumes) -> Vec<String> {
     lines
 }
 
+/// `keys` are those whose value at the restored moment was purged from the journal.
+pub fn of_purged(keys: &BTreeSet<String>) -> Option<String> {
+    (!keys.is_empty()).then(|| {
+        format!(
+            "these objects' last changes were purged from the journal, so they are older or missing: {}",
+            listed(keys)
+        )
+    })
+}
+
 fn of_revocations(revocations: &Revocations) -> String {
     match revocations {
         Revocations::Kept(users) if users.is_empty() => "revoked certificates stay revoked".into(),

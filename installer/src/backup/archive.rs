@@ -47,6 +47,17 @@ pub struct Manifest {
     pub address: Option<IpAddr>,
     #[serde(default)]
     pub members: Vec<Member>,
+    /// Release 0.4 wrote none, and data that was moved aside has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub store: Option<Origin>,
+}
+
+/// The store that a snapshot is of. Only that store's journal continues it.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct Origin {
+    pub id: u64,
+    /// The snapshot has no write that is later.
+    pub saved: Timestamp,
 }
 
 /// Everything but the store's data.
@@ -77,6 +88,7 @@ impl Contents {
             taken: Timestamp::now(),
             address: Some(machine.installation.address),
             members: survey::last_known_members(machine),
+            store: None,
         };
         let files = NamedFiles::in_use(&machine.with_config(config.clone()), started)?;
         Ok(Self { manifest, keys: Keys::load(machine)?, config, files, manifests: Listing::read(machine).manifests })

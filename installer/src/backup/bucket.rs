@@ -1,15 +1,16 @@
-//! Backup archives in an S3 bucket.
+//! Backup archives in an S3 bucket, and the small objects in a folder beside them.
 
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
+    sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use futures::TryStreamExt as _;
 use object_store::{
-    ClientOptions, ObjectStore as _, ObjectStoreExt as _, RetryConfig, WriteMultipart,
+    ClientOptions, ObjectStore as _, ObjectStoreExt as _, PutPayload, RetryConfig, WriteMultipart,
     aws::{AmazonS3, AmazonS3Builder, Checksum},
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -40,6 +41,8 @@ pub struct Bucket {
     writer: AmazonS3,
     /// For a service other than AWS, if `writer` is refused: one that adds checksums.
     checksum_writer: Option<AmazonS3>,
+    /// Whether `checksum_writer` has written an object that `writer` could not.
+    needs_checksums: AtomicBool,
     reader: AmazonS3,
     prefix: object_store::path::Path,
     pub url: String,
@@ -63,6 +66,7 @@ impl Bucket {
         Ok(Self {
             writer,
             checksum_writer,
+            needs_checksums: AtomicBool::new(false),
             reader: client(ClientOptions::new().with_timeout_disabled().with_read_timeout(READ_TIMEOUT)).build()?,
             prefix: prefix.into(),
             url: settings.url.trim_end_matches('/').to_owned(),
@@ -140,6 +144,55 @@ impl Bucket {
             .delete(&self.key(name))
             .await
             .with_context(|| format!("failed to delete {} from {}", name.display(), self.url))
+    }
+
+    fn key_in(&self, folder: &str, name: &str) -> object_store::path::Path {
+        self.prefix.clone().join(folder).join(name)
+    }
+
+    /// The names of the objects in a folder that sort behind `start`.
+    pub async fn list_in(&self, folder: &str, start: Option<&str>) -> Result<Vec<PathBuf>> {
+        let prefix = self.prefix.clone().join(folder);
+        let objects = match start {
+            Some(start) => self.reader.list_with_offset(Some(&prefix), &self.key_in(folder, start)),
+            None => self.reader.list(Some(&prefix)),
+        };
+
+        let names = objects.map_ok(|object| PathBuf::from(object.location.filename().unwrap_or_default()));
+        names.try_collect::<Vec<_>>().await.with_context(|| format!("failed to list {}/{folder}", self.url))
+    }
+
+    /// Writes an object with one request. It is not read back: the request's signature covers its content.
+    pub async fn put_in(&self, folder: &str, name: &str, content: Vec<u8>) -> Result<()> {
+        let key = self.key_in(folder, name);
+        let payload = PutPayload::from(content);
+        let known = self.checksum_writer.as_ref().filter(|_| self.needs_checksums.load(Ordering::Relaxed));
+
+        let mut written = known.unwrap_or(&self.writer).put(&key, payload.clone()).await;
+        if written.is_err()
+            && known.is_none()
+            && let Some(writer) = &self.checksum_writer
+        {
+            written = writer.put(&key, payload).await.or(written);
+            self.needs_checksums.store(written.is_ok(), Ordering::Relaxed);
+        }
+        written.map(drop).with_context(|| format!("failed to write to {}", self.url))
+    }
+
+    /// `None` if there is no such object.
+    pub async fn get_in(&self, folder: &str, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>> {
+        let key = self.key_in(folder, name);
+        let object = match self.reader.get(&key).await {
+            Err(object_store::Error::NotFound { .. }) => return Ok(None),
+            found => found?,
+        };
+        ensure!(object.meta.size <= bytes_max, "it has more than {bytes_max} bytes");
+        Ok(Some(object.bytes().await?.into()))
+    }
+
+    pub async fn delete_in(&self, folder: &str, name: &str) -> Result<()> {
+        let key = self.key_in(folder, name);
+        self.writer.delete(&key).await.with_context(|| format!("failed to delete {name} from {}", self.url))
     }
 }
 

@@ -15,6 +15,7 @@ use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::{Semaphore, oneshot};
+use xebec_installer_core::journal_files::Name;
 
 use crate::{
     files::{self, TIME_FORMAT},
@@ -89,11 +90,7 @@ impl Directory {
 
     /// All files in the directory, including other masters' archives.
     pub async fn paths(&self) -> Result<Vec<PathBuf>> {
-        let read = |dir: &Path| match fs::read_dir(dir) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-            entries => entries?.map(|entry| Ok(entry?.path())).collect(),
-        };
-        self.call(LIST_TIMEOUT, read).await
+        self.call(LIST_TIMEOUT, entries).await
     }
 
     /// Oldest first.
@@ -107,15 +104,23 @@ impl Directory {
     /// The scheduled archives that are on this device, with their sizes; oldest first.
     pub async fn scheduled_on(&self, device: u64) -> Result<Vec<(PathBuf, u64)>> {
         let scheduled = self.list().await?.into_iter().filter(|archive| archive.is_scheduled);
-        let measure = move |_: &Path| {
-            let mut found = Vec::new();
-            for archive in scheduled {
-                let metadata = archive.path.metadata()?;
-                if metadata.dev() == device {
-                    found.push((archive.path, metadata.len()));
-                }
+        self.call(LIST_TIMEOUT, move |_| sizes_on(device, scheduled.map(|archive| archive.path))).await
+    }
+
+    /// The same for this master's files of the journal.
+    pub async fn journal_on(&self, device: u64) -> Result<Vec<(PathBuf, u64)>> {
+        let Owner { master, cluster } = self.owner.clone();
+        let measure = move |dir: &Path| {
+            let folder = dir.join(journal_folder(&cluster));
+            if !folder.metadata().is_ok_and(|metadata| metadata.dev() == device) {
+                return Ok(Vec::new());
             }
-            Ok(found)
+
+            let paths = entries(&folder)?;
+            let names = paths.iter().filter_map(|path| Name::parse(path.file_name()?.to_str()?));
+            let mut own: Vec<_> = names.filter(|name| name.master == master).collect();
+            own.sort_by_key(|name| name.until);
+            sizes_on(device, own.iter().map(|name| folder.join(name.to_string())))
         };
         self.call(LIST_TIMEOUT, measure).await
     }
@@ -167,20 +172,56 @@ impl Directory {
         limit: Duration,
         work: impl FnOnce(&Path) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let call = async {
-            let turn = self.turn.clone().acquire_owned().await?;
-            let dir = self.path.clone();
-            let (sender, receiver) = oneshot::channel();
-
-            // Not tokio's blocking pool, for which the process would wait when it exits.
-            thread::Builder::new().name("backup-files".into()).spawn(move || {
-                let _turn = turn;
-                sender.send(work(&dir)).ok();
-            })?;
-            receiver.await?
-        };
-        within(limit, call).await.with_context(|| format!("backup directory {}", self.path.display()))
+        let dir = self.path.clone();
+        let called = in_turn(&self.turn, limit, move || work(&dir)).await;
+        called.with_context(|| format!("backup directory {}", self.path.display()))
     }
+}
+
+/// Does `work`, which may hang, on a thread that holds `turn` until it returns.
+pub(super) async fn in_turn<T: Send + 'static>(
+    turn: &Arc<Semaphore>,
+    limit: Duration,
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let call = async {
+        let turn = Arc::clone(turn).acquire_owned().await?;
+        let (sender, receiver) = oneshot::channel();
+
+        // Not tokio's blocking pool, for which the process would wait when it exits.
+        thread::Builder::new().name("backup-files".into()).spawn(move || {
+            let _turn = turn;
+            sender.send(work()).ok();
+        })?;
+        receiver.await?
+    };
+    within(limit, call).await
+}
+
+/// The folder beside the archives that holds the journal of the cluster with this fingerprint. No release takes it for an archive.
+pub(super) fn journal_folder(fingerprint: &str) -> String {
+    format!("journal-{}", fingerprint.get(..CLUSTER_DIGITS).unwrap_or(fingerprint))
+}
+
+/// A missing directory has none.
+pub(super) fn entries(dir: &Path) -> Result<Vec<PathBuf>> {
+    match fs::read_dir(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        entries => entries?.map(|entry| Ok(entry?.path())).collect(),
+    }
+}
+
+/// Those of the files that are on this device, and still exist.
+fn sizes_on(device: u64, paths: impl Iterator<Item = PathBuf>) -> Result<Vec<(PathBuf, u64)>> {
+    let mut found = Vec::new();
+    for path in paths {
+        if let Some(metadata) = files::unless_missing(path.metadata())?
+            && metadata.dev() == device
+        {
+            found.push((path, metadata.len()));
+        }
+    }
+    Ok(found)
 }
 
 fn copy_timeout(bytes: u64) -> Duration {

@@ -1,4 +1,4 @@
-//! An S3 service for tests, with one bucket, for uploads of one part.
+//! An S3 service for tests, with one bucket, for single requests and for uploads of one part.
 
 use std::{
     collections::BTreeMap,
@@ -93,8 +93,12 @@ impl Contents {
             }
             (Policy::Locked, "PUT") if !head.contains("x-amz-checksum-sha256: ") => (400, Vec::new()),
             (_, "POST") if query.starts_with("uploads") => xml("<Result><UploadId>1</UploadId></Result>"),
-            (_, "PUT") => {
+            (_, "PUT") if query.contains("partNumber") => {
                 self.part = body;
+                xml("")
+            }
+            (_, "PUT") => {
+                self.objects.insert(key, body);
                 xml("")
             }
             (_, "POST") => {
@@ -107,7 +111,7 @@ impl Contents {
                     self.objects.keys().map(|key| format!("<Contents><Key>{key}</Key>{details}</Contents>")).collect();
                 xml(&format!("<Result>{}</Result>", entries.concat()))
             }
-            (_, "GET") => (200, self.objects[&key].clone()),
+            (_, "GET") => self.objects.get(&key).map_or((404, Vec::new()), |object| (200, object.clone())),
             _ => {
                 self.objects.remove(&key);
                 xml("")

@@ -1,4 +1,5 @@
-//! Backups (`docs/backup-restore.md`): the [`archive`], the [`directory`] and the [`bucket`] that hold it, and taking one.
+//! Backups (`docs/backup-restore.md`): the [`archive`], the [`directory`] and the [`bucket`] that hold it, taking one, and the
+//! [`journal`] that continues it.
 
 pub mod archive;
 pub mod bucket;
@@ -7,6 +8,7 @@ pub mod directory;
 mod doomed_claims;
 #[cfg(test)]
 pub mod fake_s3;
+pub mod journal;
 pub mod missing_keys;
 pub mod retention;
 pub mod revocations;

@@ -19,6 +19,13 @@ pub fn get(path: &Path, key: &str) -> Result<Option<Vec<u8>>> {
     Ok(current.remove(key).map(|pair| pair.value.to_vec()))
 }
 
+/// The store's revision when the snapshot was taken.
+pub fn revision(path: &Path) -> Result<i64> {
+    let database = Database::open(path)?;
+    let (_, latest) = find(&database, |_| false)?;
+    Ok(latest.max(contents_of(&database)?.compacted).0)
+}
+
 /// For each prefix, the values of its keys by the rest of the key.
 pub fn list<const N: usize>(path: &Path, prefixes: &[String; N]) -> Result<[BTreeMap<String, Vec<u8>>; N]> {
     let (current, _) = find(&Database::open(path)?, |key| prefixes.iter().any(|prefix| key.starts_with(prefix)))?;

@@ -11,9 +11,10 @@ use jiff::Timestamp;
 use xebec_installer_core::survey::Local;
 
 use super::{
-    archive::{self, Contents, SNAPSHOT_FILE},
+    archive::{self, Contents, Origin, SNAPSHOT_FILE},
     bucket::Bucket,
     directory::Directory,
+    journal::Base,
     space::make_space,
 };
 use crate::{
@@ -53,11 +54,12 @@ pub async fn take(machine: &Machine, directory: &Directory, kind: Kind) -> Resul
     let encryption_config = encryption::own_config_in_use(machine)?;
     // The only master can be backed up while it is stopped. Any other failure of the store fails the snapshot too.
     let started = shared_config::running_files(machine).await.unwrap_or_default();
-    let contents = Contents::with_files(machine, started)?;
+    let mut contents = Contents::with_files(machine, started)?;
     let named = contents.files.complete(&machine.with_config(contents.config.clone()));
     named.require_for_master(false).context("the archive could not be restored")?;
 
-    save_snapshot(machine, kind, &staging.0.join(SNAPSHOT_FILE)).await?;
+    let (store_id, revision) = save_snapshot(machine, kind, &staging.0.join(SNAPSHOT_FILE)).await?;
+    contents.manifest.store = Some(Origin { id: store_id, saved: Timestamp::now() });
     // Within one generation, a master has the key of everything in its store.
     ensure!(
         Keys::load(machine)?.shared.generation == contents.keys.shared.generation
@@ -73,33 +75,40 @@ pub async fn take(machine: &Machine, directory: &Directory, kind: Kind) -> Resul
 
     contents.write(&staging.0)?;
     let packed = archive::pack(&staging.0, &machine.config.backup.recipients).await?;
-    let path = directory.publish(packed, kind.name(), contents.manifest.taken).await?;
+    let base = Base { store_id, revision, taken: contents.manifest.taken, bytes: packed.metadata()?.len() };
+    let path = directory.publish(packed, kind.name(), base.taken).await?;
+
     super::missing_keys::note(machine, missing.as_deref())?;
+    if kind == Kind::Scheduled {
+        base.note(machine)?;
+    }
     Ok(path)
 }
 
-async fn save_snapshot(machine: &Machine, kind: Kind, path: &Path) -> Result<()> {
+/// Returns the store's ID, and a revision that the snapshot has.
+async fn save_snapshot(machine: &Machine, kind: Kind, path: &Path) -> Result<(u64, i64)> {
     // A linearizable read: this member has every write that was acknowledged before now, and is not cut off.
-    if let Err(error) = StoreClient::local(machine)?.get("/").await {
-        // So has the only master, even if it cannot start.
-        if kind == Kind::Manual
-            && let Local::Stopped(own) = survey::thorough(machine).await.local
-            && own.members.len() == 1
-            && !own.is_removed
-        {
-            return store_dir::export(&machine.store_dir(), path).await;
-        }
-        return Err(error.context(
-            "a backup needs a quorum; without one, see \"Save the data first\" on the disaster recovery page",
-        ));
+    let position = StoreClient::local(machine)?.position().await;
+    // So has the only master, even if it cannot start.
+    if position.is_err()
+        && kind == Kind::Manual
+        && let Local::Stopped(own) = survey::thorough(machine).await.local
+        && own.members.len() == 1
+        && !own.is_removed
+    {
+        store_dir::export(&machine.store_dir(), path).await?;
+        return Ok((own.cluster_id, own.revision));
     }
+    let position = position
+        .context("a backup needs a quorum; without one, see \"Save the data first\" on the disaster recovery page")?;
 
     let file = |name: &str| machine.cert_dir().join(name);
     let mut save =
         program::store(&["snapshot", "save", "--endpoints", &url(Ipv4Addr::LOCALHOST.into(), STORE_CLIENT_PORT)]);
     save.arg("--cacert").arg(file("etcd/ca.crt"));
     save.arg("--cert").arg(file("apiserver-etcd-client.crt")).arg("--key").arg(file("apiserver-etcd-client.key"));
-    program::run(save.arg(path)).await.map(drop)
+    program::run(save.arg(path)).await?;
+    Ok(position)
 }
 
 /// Before an upgrade, which a test copy may rehearse.

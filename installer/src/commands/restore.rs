@@ -41,6 +41,7 @@ use crate::{
         self,
         archive::{self, Contents, SNAPSHOT_FILE, STORE_DIR},
         bucket::Bucket,
+        journal::{Place, Replay, Target},
         missing_keys, revocations, volumes,
     },
     endpoint::Endpoint,
@@ -73,6 +74,9 @@ pub struct Restore {
     plan: PlanFlags,
     /// A backup: a file, s3://BUCKET/PREFIX/NAME, or a directory to which a command moved a store. The other masters must be stopped
     archive: Option<PathBuf>,
+    /// Go on from the archive to this time, with the journal that lies beside it: `latest`, 14:00, 2026-01-05T14:00:00Z, or 2h for two hours ago
+    #[arg(long, value_name = "TIME", value_parser = Target::parse, conflicts_with_all = ["from_this_master", "abandon"])]
+    at: Option<Target>,
     /// File with the age private key of an encrypted archive
     #[arg(long, value_name = "FILE", conflicts_with = "from_this_master")]
     identity: Option<PathBuf>,
@@ -274,7 +278,9 @@ impl Restore {
         let mut contents = read.with_context(|| format!("failed to read {}", backup.display()))?;
         let manifest = &contents.manifest;
         errln!("the backup was taken by {} at {:.0}, with Xebec {}", manifest.master, manifest.taken, manifest.version);
+        let taken = self.replay_journal(backup, &machine, staging, &mut contents).await?;
 
+        let manifest = &contents.manifest;
         let own = &machine.installation;
         let in_place = own.master.is_some();
         let local = if in_place {
@@ -287,12 +293,12 @@ impl Restore {
 
         let is_foreign =
             in_place && Keys::load(installed).is_ok_and(|keys| keys.fingerprint() != contents.keys.fingerprint());
-        Ok((Source::Backup { taken: contents.manifest.taken, is_foreign }, machine, contents))
+        Ok((Source::Backup { taken, is_foreign }, machine, contents))
     }
 
     /// Leaves the backup's snapshot in `staging`.
     async fn read_backup(&self, backup: &Path, machine: &Machine, staging: &Path) -> Result<Contents> {
-        let in_bucket = backup.to_str().filter(|url| url.starts_with("s3://")).and_then(|url| url.rsplit_once('/'));
+        let in_bucket = self.bucket_of(backup, machine);
         ensure!(
             in_bucket.is_some() || (self.s3_endpoint.is_none() && self.s3_region.is_none()),
             "--s3-endpoint and --s3-region need an s3:// URL"
@@ -304,18 +310,54 @@ impl Restore {
         }
 
         let mut file = backup.to_owned();
-        if let Some((url, name)) = in_bucket {
-            let own = machine.config.backup.s3.clone().unwrap_or_default();
-            let endpoint = self.s3_endpoint.clone().or(own.endpoint);
-            let region = self.s3_region.clone().or(own.region);
+        if let Some((settings, name)) = in_bucket {
             file = staging.join(name);
-            let bucket = Bucket::open(&config::S3 { url: url.to_owned(), endpoint, region, ..own })?;
+            let bucket = Bucket::open(&settings)?;
             bucket.download(&file).await.context("check --s3-endpoint, --s3-region and the AWS_* credentials")?;
         }
 
         let contents = archive::unpack(&file, self.identity.as_deref(), staging).await?;
         archive::verify_snapshot(staging).await?;
         Ok(contents)
+    }
+
+    /// The bucket and the name of a backup in S3.
+    fn bucket_of(&self, backup: &Path, machine: &Machine) -> Option<(config::S3, String)> {
+        let (url, name) = backup.to_str().filter(|url| url.starts_with("s3://"))?.rsplit_once('/')?;
+        let own = machine.config.backup.s3.clone().unwrap_or_default();
+        let endpoint = self.s3_endpoint.clone().or(own.endpoint);
+        let region = self.s3_region.clone().or(own.region);
+        Some((config::S3 { url: url.to_owned(), endpoint, region, ..own }, name.to_owned()))
+    }
+
+    /// Carries out `--at` on the unpacked backup, so that all later checks see its result. Returns the time of that result.
+    async fn replay_journal(
+        &self,
+        backup: &Path,
+        machine: &Machine,
+        staging: &Path,
+        contents: &mut Contents,
+    ) -> Result<Timestamp> {
+        let place = match self.bucket_of(backup, machine) {
+            Some((settings, _)) => Place::bucket(&settings, &contents.keys),
+            None => Place::directory(backup.canonicalize()?.parent().unwrap_or(backup), &contents.keys),
+        };
+        let snapshot = staging.join(SNAPSHOT_FILE);
+        let replay = Replay { place: &place, identity: self.identity.as_deref(), snapshot: &snapshot };
+
+        let Some(target) = self.at else {
+            if let Some(hint) = replay.hint(contents).await {
+                errln!("warning: {hint}");
+            }
+            return Ok(contents.manifest.taken);
+        };
+
+        let replayed = Box::pin(replay.run(target, machine, contents)).await?;
+        errln!("{}", replayed.summary);
+        for warning in &replayed.warnings {
+            errln!("warning: {warning}");
+        }
+        Ok(replayed.time)
     }
 }
 

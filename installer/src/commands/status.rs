@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::{Value, json};
 use xebec_installer_core::{
-    health::{Check, Severity},
+    health::{Check, Severity, recovery_point},
     report::Report,
     survey::{Member, Survey},
 };
@@ -88,6 +88,11 @@ pub(super) async fn read(machine: &Machine, check_args: CheckArgs) -> Status {
     let failures = health.messages(Severity::Failure);
     let warnings = health.messages(Severity::Warning);
     let masters = masters(&evidence.survey, &evidence.seen.reports, &evidence.leaders);
+    let last_backup = masters.iter().filter_map(|master| master.last_backup).max();
+    let points = &evidence.recovery_points;
+    let recovery = recovery_point::describe(points, last_backup);
+    let newest_point = points.iter().map(|point| point.time).chain(last_backup).max();
+
     let document = json!({
         "healthy": failures.is_empty(),
         "masters": masters,
@@ -96,10 +101,12 @@ pub(super) async fn read(machine: &Machine, check_args: CheckArgs) -> Status {
         "checks": Check::ALL.map(|check| json!({"name": check, "state": health.state(check)})),
         "findings": health.findings,
         "largestNamespaces": evidence.largest_namespaces,
+        "recoveryPoint": newest_point,
+        "recoveryPoints": points,
     });
 
     Status {
-        text: format!("{}\n{health}", masters_table(masters)),
+        text: format!("{}\n{recovery}\n{health}", masters_table(masters)),
         document,
         is_degraded: !failures.is_empty(),
         has_warnings: !warnings.is_empty(),

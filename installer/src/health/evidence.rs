@@ -18,6 +18,7 @@ use xebec_installer_core::{
     args::{self, KUBELET_INSECURE_FLAG},
     health::{
         Check, Finding, Health, Record, network,
+        recovery_point::{self, Records, RecoveryPoint},
         servers::{self, Server, Servers},
         space::{self, NamespaceUsage},
     },
@@ -41,7 +42,7 @@ use crate::{
     machine::{
         Machine,
         keys::Keys,
-        records::{HEALTH_KEY, MASTERS_PREFIX},
+        records::{HEALTH_KEY, MASTERS_PREFIX, RECOVERY_POINTS_PREFIX},
         service::Service,
         store_client::StoreClient,
         survey,
@@ -70,6 +71,7 @@ const SELF_CHECKS: &[Check] = &[
     Check::ControlLoopAccess,
     Check::Kubelets,
     Check::Space,
+    Check::Journal,
 ];
 /// What needs neither a quorum nor an API server, at least for this master.
 const LOCAL_CHECKS: &[Check] = &[Check::Masters];
@@ -89,6 +91,7 @@ pub struct Evidence {
     /// By election.
     pub leaders: BTreeMap<String, String>,
     pub largest_namespaces: Vec<NamespaceUsage>,
+    pub recovery_points: Vec<RecoveryPoint>,
     witnesses: advice::Witnesses,
     /// Beside those that follow from `survey` and `seen`.
     findings: Vec<Finding>,
@@ -135,6 +138,7 @@ impl Evidence {
             seen,
             leaders: BTreeMap::new(),
             largest_namespaces: Vec::new(),
+            recovery_points: Vec::new(),
             witnesses: advice::Witnesses::new(),
             findings: Vec::new(),
             unchecked: BTreeSet::new(),
@@ -190,9 +194,12 @@ impl Evidence {
         );
         self.witnesses = witnesses;
 
-        if let Some((reports, record)) =
+        if let Some((reports, record, copies)) =
             self.read("The masters' reports", &[Check::Certificates, Check::Backups], stored)
         {
+            let copies = recovery_point::of_running_masters(copies, survey, &reports);
+            self.recovery_points = recovery_point::points(&copies, self.seen.now);
+            self.findings.extend(recovery_point::findings(&copies, self.seen.now));
             self.seen.reports = reports;
             self.record = record;
         }
@@ -306,12 +313,13 @@ fn cluster_checks() -> Vec<Check> {
     [OBJECT_CHECKS, &[Check::Quotas, Check::PodStarts], NODE_CHECKS, EXTENSION_CHECKS].concat()
 }
 
-async fn read_store(machine: &Machine, address: IpAddr) -> Result<(BTreeMap<String, Report>, Option<Record>)> {
+async fn read_store(machine: &Machine, address: IpAddr) -> Result<(BTreeMap<String, Report>, Option<Record>, Records)> {
     let store = StoreClient::at(machine, address)?;
-    let (reports, record) = tokio::join!(store.list(MASTERS_PREFIX), store.get_json(HEALTH_KEY));
+    let (reports, record, copies) =
+        tokio::join!(store.list(MASTERS_PREFIX), store.get_json(HEALTH_KEY), store.list(RECOVERY_POINTS_PREFIX));
 
     // The record only dates the findings, and that of a later release may have checks that this one does not know.
-    Ok((reports?, record.ok().flatten()))
+    Ok((reports?, record.ok().flatten(), copies?))
 }
 
 /// `members` has the nearest first, and is not empty.

@@ -3,11 +3,11 @@
 use std::{
     env,
     path::{Path, PathBuf},
-    process::Stdio,
+    process::{Output, Stdio},
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
-use tokio::process::Command;
+use tokio::{io::AsyncWriteExt as _, process::Command};
 use xebec_installer_core::node_upgrade::Binary;
 
 /// The running binary, also after a package upgrade has replaced its file.
@@ -39,13 +39,36 @@ pub async fn run(command: &mut Command) -> Result<String> {
         .output()
         .await
         .with_context(|| format!("failed to run {program}"))?;
+    Ok(String::from_utf8_lossy(&succeeded(&program, output)?).into_owned())
+}
 
+/// As [`run`], for a program that turns `input` into other bytes.
+pub async fn filter(command: &mut Command, input: Vec<u8>) -> Result<Vec<u8>> {
+    let program = command.as_std().get_program().to_string_lossy().into_owned();
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+    let mut child = command.spawn().with_context(|| format!("failed to run {program}"))?;
+
+    let mut pipe = child.stdin.take().context("the program has no input")?;
+    let feed = async move {
+        let written = pipe.write_all(&input).await;
+        drop(pipe);
+        written
+    };
+    let (written, output) = tokio::join!(feed, child.wait_with_output());
+
+    // A program that fails breaks the pipe, and its own error says more.
+    let printed = succeeded(&program, output?)?;
+    written.with_context(|| format!("{program} did not read its input"))?;
+    Ok(printed)
+}
+
+fn succeeded(program: &str, output: Output) -> Result<Vec<u8>> {
     if !output.status.success() {
         let errors = String::from_utf8_lossy(&output.stderr);
         ensure!(!errors.trim().is_empty(), "{program} failed: {}", output.status);
         bail!("{}", errors.trim().trim_start_matches("xebec: "));
     }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    Ok(output.stdout)
 }
 
 /// The file that a restart executes.
@@ -65,4 +88,18 @@ pub async fn sha256(path: &Path) -> Result<String> {
 pub async fn this_binary() -> Result<Binary> {
     let path = format!("/proc/{}/exe", std::process::id());
     Ok(Binary { sha256: sha256(path.as_ref()).await?, architecture: env::consts::ARCH.to_owned() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_filter_takes_more_than_a_pipe_holds_and_fails_with_its_own_error() {
+        let input = vec![0xff; 1 << 20];
+        assert!(filter(&mut Command::new("cat"), input.clone()).await.unwrap() == input);
+
+        let error = filter(Command::new("sh").args(["-c", "echo no key >&2; exit 1"]), input).await.unwrap_err();
+        assert_eq!(error.to_string(), "no key");
+    }
 }

@@ -35,6 +35,8 @@ pub const SERVICE_ACCOUNT_ROTATION_KEY: &str = "/xebec/service-account-rotation"
 pub const RETENTION_START_KEY: &str = "/xebec/retention-start";
 /// Followed by a master's name: by directory or bucket, the former masters whose archives from before that time it finds there.
 pub const OLD_ARCHIVES_PREFIX: &str = "/xebec/old-archives/";
+/// Followed by a master's name: [how far](xebec_installer_core::health::recovery_point::Record) its copies of the journal reach.
+pub const RECOVERY_POINTS_PREFIX: &str = "/xebec/recovery-points/";
 /// The latest [`Record`](xebec_installer_core::health::Record) of the cluster's health.
 pub const HEALTH_KEY: &str = "/xebec/health";
 /// Written by `xebec status`, to see that the store takes writes.

@@ -3,6 +3,8 @@
 //! It is encrypted as the keyring is, and cut into parts. The parts are written first, under a new prefix. One compare-and-set of
 //! the head then makes them the document, so a reader never sees a mixture, and of two writers one fails.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context as _, Result, anyhow, ensure};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use xebec_proto::mvccpb::KeyValue;
@@ -14,6 +16,8 @@ const PART_BYTES: usize = 512 << 10;
 const DOCUMENT_BYTES_MAX: usize = 64 << 20;
 /// A writer may delete the parts that are being read.
 const READ_ATTEMPTS_MAX: usize = 3;
+/// Follows a document's key in the keys of its parts.
+const PARTS: &str = "-parts/";
 
 #[derive(Serialize, Deserialize)]
 struct Head {
@@ -80,11 +84,7 @@ impl<T: Serialize + DeserializeOwned> Sealed<T> {
             let Some(part) = self.get(&format!("{}/{number}", head.prefix)).await? else { return Ok(None) };
             sealed.extend_from_slice(&part.value);
         }
-
-        let plain =
-            xebec_pki::unseal(&self.sealing_key, &sealed).with_context(|| format!("failed to read {}", self.key))?;
-        // The parser's message may quote a secret.
-        serde_json::from_slice(&plain).map_err(|_| anyhow!("{} has a format that this version does not know", self.key))
+        unseal(&self.sealing_key, self.key, &sealed)
     }
 
     /// Replaces the document that was last read, and fails if another writer has done so first.
@@ -112,6 +112,34 @@ impl<T: Serialize + DeserializeOwned> Sealed<T> {
 
     /// The start of the keys of all parts that are to replace the head of this revision. They sort by it.
     fn successors_of(&self, mod_revision: i64) -> String {
-        format!("{}-parts/{mod_revision:020}-", self.key)
+        format!("{}{PARTS}{mod_revision:020}-", self.key)
     }
+}
+
+/// Whether a key of the store is a part of the document at `document`.
+pub fn is_part(key: &str, document: &str) -> bool {
+    key.strip_prefix(document).is_some_and(|rest| rest.starts_with(PARTS))
+}
+
+/// The document at `key` among the `values` that a store had at one revision.
+pub fn from_values<T: DeserializeOwned>(
+    values: &BTreeMap<String, Vec<u8>>,
+    key: &str,
+    keys: &Keys,
+) -> Result<Option<T>> {
+    let Some(head) = values.get(key) else { return Ok(None) };
+    let head: Head = serde_json::from_slice(head).with_context(|| format!("{key} is corrupt"))?;
+
+    let mut sealed = Vec::new();
+    for number in 0..head.parts {
+        let part = values.get(&format!("{}/{number}", head.prefix)).with_context(|| format!("{key} lacks a part"))?;
+        sealed.extend_from_slice(part);
+    }
+    unseal(&keys.sealing_key, key, &sealed)
+}
+
+fn unseal<T: DeserializeOwned>(sealing_key: &str, key: &str, sealed: &[u8]) -> Result<T> {
+    let plain = xebec_pki::unseal(sealing_key, sealed).with_context(|| format!("failed to read {key}"))?;
+    // The parser's message may quote a secret.
+    serde_json::from_slice(&plain).map_err(|_| anyhow!("{key} has a format that this version does not know"))
 }

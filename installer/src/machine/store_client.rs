@@ -92,6 +92,31 @@ impl StoreClient {
         Ok(self.reply(KvClient::new(self.channel.clone()).range(request).await)?.kvs.pop())
     }
 
+    /// The value that a key had at a revision which this member has applied.
+    pub async fn get_at(&self, key: &str, revision: i64) -> Result<Option<KeyValue>> {
+        let request =
+            RangeRequest { key: key.to_owned().into(), revision, serializable: true, ..RangeRequest::default() };
+        Ok(self.reply(KvClient::new(self.channel.clone()).range(request).await)?.kvs.pop())
+    }
+
+    /// This member's revision, and the keys below a prefix that ends in a slash, with the revisions of their last changes.
+    pub async fn keys_serializable(&self, prefix: &str) -> Result<(i64, BTreeMap<String, i64>)> {
+        let request = RangeRequest { keys_only: true, serializable: true, ..below(prefix) };
+        let response = self.reply(KvClient::new(self.channel.clone()).range(request).await)?;
+
+        let keys = response.kvs.iter().map(|pair| (String::from_utf8_lossy(&pair.key).into_owned(), pair.mod_revision));
+        let keys = keys.collect();
+        Ok((response.header.context("the store's response has no header")?.revision, keys))
+    }
+
+    /// The store's ID and revision, by a linearizable read.
+    pub async fn position(&self) -> Result<(u64, i64)> {
+        let request = RangeRequest { key: "/".into(), ..RangeRequest::default() };
+        let response = self.reply(KvClient::new(self.channel.clone()).range(request).await)?;
+        let header = response.header.context("the store's response has no header")?;
+        Ok((header.cluster_id, header.revision))
+    }
+
     pub async fn get_json<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>> {
         let parse = |found: KeyValue| serde_json::from_slice(&found.value).with_context(|| format!("{key} is corrupt"));
         self.get(key).await?.map(parse).transpose()

@@ -5,6 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use anyhow::Result;
 use jiff::{SignedDuration, Timestamp};
 use tokio::time::Instant;
+use xebec_installer_core::journal_files::may_archive_early;
 
 use super::{State, retention::Expiry};
 use crate::{
@@ -12,6 +13,7 @@ use crate::{
         self, Kind,
         bucket::Bucket,
         directory::{Archive, Directory},
+        journal::Base,
         missing_keys,
     },
     machine::Machine,
@@ -27,7 +29,7 @@ const BUCKET_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// The newest archive that is in the bucket, and when the bucket was last looked at.
 type Uploaded = Option<(PathBuf, Instant)>;
 
-/// Takes a backup whenever the newest scheduled one is older than the interval. A test copy takes none.
+/// Takes a backup whenever the newest scheduled one is older than the interval, or the journal cannot continue it. A test copy takes none.
 pub(super) async fn on_schedule(state: &State) -> Result<()> {
     let machine = &state.machine;
     // Nor does it upload or expire the archives that it finds, which are the live cluster's.
@@ -43,6 +45,7 @@ pub(super) async fn on_schedule(state: &State) -> Result<()> {
     let mut uploaded = None;
     let mut pause = CHECK_INTERVAL;
     let mut expiry = Expiry::new(state)?;
+    let mut early_archives = 0;
 
     loop {
         expiry.exchange().await;
@@ -51,15 +54,24 @@ pub(super) async fn on_schedule(state: &State) -> Result<()> {
         let attempt = async {
             let mut archives = listed?;
             let mut taken = None;
-            if is_due(&archives, machine.config.backup.interval, Timestamp::now()) {
+            let is_regular = is_due(&archives, machine.config.backup.interval, Timestamp::now());
+            if is_regular || is_due_for_journal(state, &archives, early_archives) {
                 let path = backup::take(machine, &directory, Kind::Scheduled).await?;
-                tracing::info!(path = %path.display(), "backup taken and verified");
+                tracing::info!(path = %path.display(), is_early = !is_regular, "backup taken and verified");
+                early_archives = if is_regular { 0 } else { early_archives + 1 };
                 taken = Some(path);
                 archives = list(state, &directory).await?;
             }
 
+            let base = Base::among(machine, &archives);
+            state.bases.send_modify(|bases| bases.directory = base);
             expiry.of_directory(&directory, taken.as_deref()).await?;
-            upload_newest(machine, &directory, &archives, &mut uploaded, &mut expiry).await
+
+            let copied = upload_newest(machine, &directory, &archives, &mut uploaded, &mut expiry).await;
+            if copied.is_ok() {
+                state.bases.send_modify(|bases| bases.bucket = base);
+            }
+            copied
         };
 
         let error = attempt.await.err().map(|error| format!("{error:#}"));
@@ -116,6 +128,16 @@ async fn upload_newest(
 fn is_due(archives: &[Archive], interval: SignedDuration, now: Timestamp) -> bool {
     let is_recent = |archive: &Archive| archive.is_scheduled && now.duration_since(archive.taken).abs() < interval;
     !interval.is_zero() && !archives.iter().any(is_recent)
+}
+
+/// Whether the journal's copy waits for an archive: its store is new, or it has a gap behind the newest one.
+fn is_due_for_journal(state: &State, archives: &[Archive], early_archives: u32) -> bool {
+    let Some((store_id, revision)) = state.bases.borrow().wanted else { return false };
+    let Some(newest) = archives.iter().rfind(|archive| archive.is_scheduled) else { return false };
+
+    let base = Base::among(&state.machine, archives);
+    !base.is_some_and(|base| base.store_id == store_id && base.revision >= revision)
+        && may_archive_early(Timestamp::now().duration_since(newest.taken), early_archives)
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
 //! What an installed master does beside running its components: it reports its state and the cluster's health, checks its configuration, renews its
-//! certificates, follows rotations and upgrades, takes backups, admits joining masters, approves its own node's serving
+//! certificates, follows rotations and upgrades, takes backups and copies the journal to them, admits joining masters, approves its own node's serving
 //! certificate, applies manifests, and holds the virtual IP.
 //!
 //! Each task has a thread of its own, so that none waits for another, or for a file system that another uses.
 
 mod backup;
+mod backup_journal;
 mod config_rollout;
 mod config_watch;
 mod health_record;

@@ -21,6 +21,7 @@ use xebec_installer_core::{
 
 use super::{
     backup,
+    backup_journal::{self, Bases},
     config_rollout::{self, RunningConfig},
     config_watch, health_record, join_server, local_node, local_records, manifests, report, restart, virtual_ip,
 };
@@ -55,6 +56,7 @@ pub(super) struct State {
     /// Cancelled when the API server has first been ready.
     pub ready: CancellationToken,
     pub cluster: watch::Sender<ClusterView>,
+    pub bases: watch::Sender<Bases>,
     report: Mutex<Report>,
 }
 
@@ -117,6 +119,7 @@ impl Maintenance {
                 members: Vec::new(),
                 raised_version: None,
             }),
+            bases: watch::Sender::new(Bases::default()),
             report: Mutex::new(report),
         };
         Ok(Self { state: Arc::new(state) })
@@ -142,6 +145,7 @@ impl Maintenance {
             self.spawn("shared-config", &tasks_stop, config_rollout::run)?,
             self.spawn("restart", &tasks_stop, restart::wait_until_due)?,
             self.spawn("backup", &tasks_stop, backup::on_schedule)?,
+            self.spawn("backup-journal", &tasks_stop, backup_journal::follow)?,
             self.spawn("manifests", &tasks_stop, manifests::keep_applied)?,
             self.spawn("join", &tasks_stop, join_server::serve)?,
             self.spawn("local-node", &tasks_stop, local_node::keep_certified)?,
