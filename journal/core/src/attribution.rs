@@ -86,7 +86,7 @@ impl Attribution {
     /// Reads a stored value.
     pub fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
         let mut cursor = Cursor(bytes);
-        if cursor.array()? != [FORMAT] {
+        if cursor.array::<1>()? != [FORMAT] {
             return Err(FormatError::Invalid("format of an attribution"));
         }
         Ok(Self { time: time_of(cursor.signed()?)?, author: Author::decode(&mut cursor)? })

@@ -91,7 +91,7 @@ impl BlockHeader {
         }
 
         let mut cursor = Cursor(fields);
-        if cursor.array()? != MAGIC {
+        if cursor.array::<4>()? != MAGIC {
             return Err(FormatError::Invalid("format of a block"));
         }
         let has_purge = u32::from_le_bytes(cursor.array()?) & HAS_PURGE != 0;

@@ -36,5 +36,5 @@ pub enum Error {
 
 /// For `map_err`.
 pub(crate) fn at(path: &Path) -> impl FnOnce(io::Error) -> Error {
-    |source| Error::Io { path: path.to_owned(), source }
+    move |source| Error::Io { path: path.to_owned(), source }
 }

@@ -20,6 +20,8 @@ use xebec_journal_core::{Block, BlockHeader, Entry};
 const MAGIC: [u8; 8] = *b"XEBECJNL";
 pub(crate) const HEADER_BYTES: u64 = 20;
 pub(crate) const EXTENSION: &str = "seg";
+/// Headers are read with the bytes behind them, up to this many. An idle cluster's blocks have fewer than a hundred each.
+const READ_AHEAD_BYTES: u64 = 4096;
 /// Values may be Secrets.
 pub(crate) const MODE: u32 = 0o600;
 
@@ -34,7 +36,7 @@ impl Name {
     pub fn parse(text: &str) -> Option<Self> {
         let (cluster_id, first_revision) = text.strip_suffix(EXTENSION)?.strip_suffix('.')?.split_once('-')?;
         let cluster_id = u64::from_str_radix(cluster_id, 16).ok()?;
-        let name = Self { cluster_id, first_revision: first_revision.parse().ok().filter(|first| *first > 0)? };
+        let name = Self { cluster_id, first_revision: first_revision.parse::<i64>().ok().filter(|first| *first > 0)? };
         (name.to_string() == text).then_some(name)
     }
 }
@@ -98,13 +100,20 @@ impl SegmentFile {
         let length = self.metadata.len();
         let mut offset = HEADER_BYTES;
         let mut last_revision = 0;
+        let mut buffer: Vec<u8> = Vec::new();
+        let mut buffer_offset = offset;
 
         while offset < length {
             if offset + BlockHeader::BYTES as u64 > length {
                 return Ok(Tail::Torn(offset));
             }
-            let Some(bytes) = self.read(offset, BlockHeader::BYTES)? else { return Ok(Tail::Damaged) };
-            let header = match BlockHeader::decode(&bytes) {
+            if offset + BlockHeader::BYTES as u64 > buffer_offset + buffer.len() as u64 {
+                let Some(bytes) = self.read_header(offset)? else { return Ok(Tail::Damaged) };
+                buffer = bytes;
+                buffer_offset = offset;
+            }
+
+            let header = match BlockHeader::decode(&buffer[(offset - buffer_offset) as usize..]) {
                 Ok(header) if header.span.first_revision > last_revision => header,
                 _ => return Ok(Tail::Damaged),
             };
@@ -118,6 +127,15 @@ impl SegmentFile {
             offset = end;
         }
         Ok(Tail::Nothing)
+    }
+
+    /// The block header at `offset`, and what follows it unless that is lost.
+    fn read_header(&self, offset: u64) -> io::Result<Option<Vec<u8>>> {
+        let length = READ_AHEAD_BYTES.min(self.metadata.len() - offset);
+        match self.read(offset, length as usize)? {
+            None => self.read(offset, BlockHeader::BYTES),
+            bytes => Ok(bytes),
+        }
     }
 
     /// `None` if the bytes are lost. Other failures may pass, and say nothing about the file.

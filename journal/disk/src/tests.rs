@@ -231,6 +231,16 @@ fn a_segment_that_vanishes_under_a_reader_is_named() {
 }
 
 #[test]
+fn a_segment_that_vanishes_is_named_although_nobody_reads_it() {
+    let dir = three_segments();
+    let mut writer = open(&dir);
+    fs::remove_file(path(&dir, 40)).unwrap();
+
+    writer.maintain(at(100)).unwrap();
+    assert_eq!(gaps(&writer.reader()), [(40..=69, GapCause::Missing { segment: name(40) })]);
+}
+
+#[test]
 fn blocks_of_a_peer_fill_every_gap_whatever_their_boundaries() {
     let dir = three_segments();
     damage_middle_block(&dir);

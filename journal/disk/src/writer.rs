@@ -14,7 +14,7 @@ use crate::reader::Reader;
 use crate::retention::{Limits, Space};
 use crate::segment::{self, EXTENSION, HEADER_BYTES, MODE, Name, SegmentFile, Tail};
 use jiff::{SignedDuration, Timestamp};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
@@ -148,7 +148,7 @@ impl Writer {
         self.close_segment()?;
         let span = block.header().span;
         let path = self.catalog.path(span.first_revision);
-        let contents = [&segment::header(predecessor), block.bytes()].concat();
+        let contents = [segment::header(predecessor).as_slice(), block.bytes()].concat();
 
         let mut file = File::options().append(true).create_new(true).mode(MODE).open(&path).map_err(at(&path))?;
         if let Err(error) = file.write_all(&contents).and_then(|()| self.dir.sync_all()) {
@@ -240,8 +240,8 @@ impl Writer {
         Ok(blocks)
     }
 
-    /// Deletes what has expired, erases purged values, checks the segments in which readers found damage and one more that is
-    /// not verified yet, and syncs. Call it about every 30 s, and after [`Error::NoSpace`].
+    /// Deletes what has expired, erases purged values, checks the segments that are gone, those in which readers found damage and
+    /// one more that is not verified yet, and syncs. Call it about every 30 s, and after [`Error::NoSpace`].
     ///
     /// # Errors
     /// The first failure; the other steps are tried all the same.
@@ -260,7 +260,9 @@ impl Writer {
 
     fn verify(&mut self) -> Result<(), Error> {
         let segments = || self.catalog.segments.iter().rev();
-        let suspects = segments().filter(|(_, segment)| segment.is_suspect.load(Ordering::Relaxed));
+        let present: BTreeSet<i64> = catalog::list(&self.catalog.dir, self.catalog.cluster_id)?.into_iter().collect();
+        let suspects =
+            segments().filter(|(name, segment)| !present.contains(*name) || segment.is_suspect.load(Ordering::Relaxed));
         let unverified = segments().find(|(_, segment)| segment.check == Check::Headers);
         let names: Vec<i64> = suspects.chain(unverified).map(|(name, _)| *name).collect();
 
