@@ -9,6 +9,7 @@ use crate::conversion::Converter;
 use crate::egress::Egress;
 use crate::filters::Fairness;
 use crate::http::{BodyBudget, Metrics};
+use crate::journal::Journal;
 use crate::leadership::{AbandonedCandidates, PacketLoss, Starvation};
 use crate::objects::Objects;
 use crate::proxy::NodeStreams;
@@ -71,6 +72,8 @@ pub struct App {
     pub starvation: Arc<Starvation>,
     /// Routes to aggregated API servers.
     pub aggregator: Arc<Aggregator>,
+    /// The journal of changes, if the server keeps one.
+    pub journal: Option<Arc<Journal>>,
     /// The clients of deprecated API versions.
     pub deprecated_use: Arc<DeprecatedUse>,
     pub(crate) denied_writes: Arc<crate::admission::DeniedWrites>,

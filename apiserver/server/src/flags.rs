@@ -181,10 +181,10 @@ pub struct JournalFlags {
     #[arg(long, value_name = "DIR")]
     pub journal_dir: Option<PathBuf>,
     /// Age at which changes leave the journal, such as 7d or 36h; 0 turns the journal off.
-    #[arg(long, default_value = "7d", value_parser = retention, requires = "journal_dir")]
+    #[arg(long, default_value = "7d", value_parser = retention)]
     pub journal_retention: Duration,
     /// Share of its disk that the journal may take, in percent. Beyond it, the oldest changes leave earlier.
-    #[arg(long, default_value_t = JOURNAL_DISK_PERCENT_DEFAULT, value_parser = clap::value_parser!(u8).range(1..=90), requires = "journal_dir")]
+    #[arg(long, default_value_t = JOURNAL_DISK_PERCENT_DEFAULT, value_parser = clap::value_parser!(u8).range(1..=90))]
     pub journal_disk_percent: u8,
 }
 
@@ -202,6 +202,16 @@ impl JournalFlags {
     /// The journal's directory; `None` if the journal is off.
     pub fn dir(&self) -> Option<&Path> {
         self.journal_dir.as_deref().filter(|_| !self.journal_retention.is_zero())
+    }
+
+    /// Rejects limits without a directory. clap cannot, since a master sets the directory after it has parsed the others.
+    pub(crate) fn check(&self) -> Result<(), crate::Error> {
+        let has_retention = ![Duration::ZERO, Self::default().journal_retention].contains(&self.journal_retention);
+        if self.journal_dir.is_none() && (has_retention || self.journal_disk_percent != JOURNAL_DISK_PERCENT_DEFAULT) {
+            let flag = if has_retention { "journal-retention" } else { "journal-disk-percent" };
+            return Err(crate::Error::Flag { flag, reason: "requires --journal-dir".into() });
+        }
+        Ok(())
     }
 }
 

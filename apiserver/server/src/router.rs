@@ -13,7 +13,7 @@ use crate::metrics_api::{self, Summaries};
 use crate::nonresource::{self, Pages};
 use crate::objects::Objects;
 use crate::request::Impersonated;
-use crate::{bulk, handlers, ticks};
+use crate::{bulk, handlers, journal, ticks};
 use ::http::header::{ACCEPT, CONTENT_TYPE, WARNING};
 use ::http::{HeaderName, HeaderValue, Request};
 use futures::FutureExt as _;
@@ -123,10 +123,12 @@ impl Router {
             return Ok(Box::pin(nonresource::health(&self.app, &info.path, query)).await);
         }
 
+        let usual = self.request_timeout;
+        let timeout = journal::Route::of(&info.path).map_or(usual, |route| route.timeout(usual));
         let mut audit = RequestAudit::default();
         let result = {
             let handling = pin!(self.authenticated(exchange, &mut audit, request));
-            deadline::enforce(exchange, self.request_timeout, handling).await
+            deadline::enforce(exchange, timeout, handling).await
         };
         audit.finish(exchange.is_long_running(), result).await
     }
@@ -192,7 +194,10 @@ impl Router {
             // Each of its writes is authorized by itself.
             return Box::pin(bulk::serve(&app.bodies, &user, request, |write| self.handle_write(peer, write))).await;
         }
-        app.authorizer.check(&user, info, query, recorder).await?;
+        // The journal's paths authorize by themselves.
+        if journal::Route::of(&info.path).is_none() {
+            app.authorizer.check(&user, info, query, recorder).await?;
+        }
 
         let backlog = (!request.method().is_safe()).then_some(&*app.objects.store.backlog);
         let _executing = (!exchange.is_long_running()).then(|| app.metrics.execute(!request.method().is_safe()));
@@ -216,6 +221,18 @@ impl Router {
     async fn route(&self, exchange: &Exchange, user: User, mut request: Request<InboundBody>) -> Result<Reply, Status> {
         let app = &self.app;
         let Exchange { info, peer, .. } = exchange;
+        if let Some(route) = journal::Route::of(&info.path) {
+            let context = journal::Context {
+                journal: app.journal.as_ref(),
+                authorizer: &app.authorizer,
+                bodies: &app.bodies,
+                pipeline: &app.pipeline,
+                exchange,
+                user: &user,
+            };
+            return Box::pin(route.serve(context, request)).await;
+        }
+
         // For `X-Forwarded-For`, if the request is proxied.
         request.extensions_mut().insert(Arc::clone(peer));
 

@@ -17,6 +17,7 @@ use crate::filters::Fairness;
 use crate::filters::traces::read_tracing_config;
 use crate::flags::{EndpointReconciler, Flags};
 use crate::http::{BodyBudget, Metrics, serve};
+use crate::journal::{Journal, Recorder};
 use crate::metrics_api::Summaries;
 use crate::nonresource::Pages;
 use crate::objects::{Objects, WebhookConverter};
@@ -100,6 +101,9 @@ async fn serve_on(flags: Flags, listener: TcpListener, signal: CancellationToken
     let tls = serving_tls(&flags, &app.authenticator.client_cas)?;
 
     let mut tasks = JoinSet::new();
+    if let Some(recorder) = Recorder::new(app.journal.as_ref(), &flags, app.settings.address, &app.egress)? {
+        tasks.spawn(recorder.run());
+    }
     tasks.spawn(drain(signal, app.draining.clone(), flags.shutdown_delay_duration, stop.clone()));
     tasks.spawn(Arc::clone(&app.authorizer).follow(Arc::clone(&app.objects)));
     tasks.spawn(Arc::clone(&app.objects.store.encryption).run());
@@ -111,6 +115,7 @@ async fn serve_on(flags: Flags, listener: TcpListener, signal: CancellationToken
         address: app.settings.address,
         reconciler: flags.endpoint_reconciler_type,
         has_better_peer: Arc::clone(&app.has_better_peer),
+        journal: app.journal.clone(),
     };
     let endpoint_reconciler = tokio::spawn(endpoints.run(app.draining.clone()));
 
@@ -143,7 +148,8 @@ async fn serve_on(flags: Flags, listener: TcpListener, signal: CancellationToken
     let grace = Duration::from_secs(flags.shutdown_grace_seconds);
     serve(listener, tls, handle, &app.store_health, &app.authenticator.revocations.connections, stop, grace).await;
 
-    if tokio::time::timeout(BACKGROUND_GRACE, endpoint_reconciler).await.is_err() {
+    let (revoked, ()) = tokio::join!(tokio::time::timeout(BACKGROUND_GRACE, endpoint_reconciler), flush_journal(app));
+    if revoked.is_err() {
         tracing::debug!("the master's lease was not revoked in time");
     }
     if let Some(auditor) = &router.auditor {
@@ -154,6 +160,14 @@ async fn serve_on(flags: Flags, listener: TcpListener, signal: CancellationToken
     tasks.abort_all();
     while tasks.join_next().await.is_some() {}
     Ok(())
+}
+
+/// Records the last writes. The store may have compacted them by the next start.
+async fn flush_journal(app: &App) {
+    let Some(journal) = &app.journal else { return };
+    if tokio::time::timeout(BACKGROUND_GRACE, journal.until_recorded(app.objects.store.seen())).await.is_err() {
+        tracing::debug!("the journal has not caught up in time");
+    }
 }
 
 /// Starts those of the server's own controllers that have nothing to finish at shutdown.
@@ -169,7 +183,7 @@ fn spawn_controllers(app: &App, flags: &Flags, tasks: &mut JoinSet<()>) {
     };
 
     tasks.spawn(bootstrap.run());
-    tasks.spawn(post_start::compact(pipeline()));
+    tasks.spawn(post_start::compact(pipeline(), app.journal.clone()));
     tasks.spawn(post_start::count_namespace_sizes(pipeline()));
     tasks.spawn(post_start::expire_events(Arc::clone(&app.objects), flags.event_ttl));
     tasks.spawn(Arc::clone(&app.deprecated_use).keep_saved(Arc::clone(&app.objects)));
@@ -218,6 +232,7 @@ fn build(flags: &Flags, port: u16, stop: &CancellationToken, background: &Cancel
     let cluster_version = ClusterVersion::new(flags.version.clone(), Arc::clone(&objects), bootstrapped.clone());
 
     let app = App {
+        journal: flags.journal.dir().map(|_| Arc::new(Journal::new(Arc::clone(&objects)))),
         objects,
         pipeline: Arc::new(pipeline),
         authenticator: Arc::new(authenticator),
@@ -261,6 +276,7 @@ fn objects(flags: &Flags, address: SocketAddr, background: &CancellationToken) -
     .map_err(|error| Error::Flag { flag: "etcd-servers", reason: error.to_string() })?;
 
     flags.version.check()?;
+    flags.journal.check()?;
     let registry = Registry::built_in()
         .without(&crate::runtime_config::disabled(&flags.runtime_config))
         .with_flags(flags.version.gates(), flags.version.emulated_version);

@@ -4,15 +4,28 @@
 //! own last write, and then reads on a thread of its own. No task waits for the disk without a limit, and neither does shutdown.
 
 mod access;
+mod changes;
+mod condition;
+mod disk;
+mod filler;
+mod peer;
+mod purge;
+mod recorder;
 mod resources;
+mod routes;
+mod undo;
 mod versions;
 
 pub use access::{check_administrator, check_reader, may_list};
-pub use resources::{Resource, Resources};
-pub use versions::Version;
+pub use recorder::Recorder;
+pub use resources::Resources;
+pub use routes::{Context, Route};
 
 use crate::objects::Objects;
+use condition::Condition;
 use jiff::Timestamp;
+use parking_lot::Mutex;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
@@ -33,13 +46,22 @@ pub struct Journal {
     published: watch::Sender<Option<Reader>>,
     wanted: Notify,
     readers: Arc<Semaphore>,
+    condition: Mutex<Condition>,
+    /// The other API servers that keep a journal.
+    peers: watch::Sender<Vec<SocketAddr>>,
 }
 
 impl Journal {
     /// It has nothing to read until the recorder publishes.
     pub fn new(objects: Arc<Objects>) -> Self {
-        let readers = Arc::new(Semaphore::new(READERS_MAX));
-        Self { objects, published: watch::Sender::new(None), wanted: Notify::new(), readers }
+        Self {
+            objects,
+            published: watch::Sender::new(None),
+            wanted: Notify::new(),
+            readers: Arc::new(Semaphore::new(READERS_MAX)),
+            condition: Mutex::default(),
+            peers: watch::Sender::new(Vec::new()),
+        }
     }
 
     /// The server's journal.
@@ -49,6 +71,14 @@ impl Journal {
     pub fn required(journal: Option<&Arc<Self>>) -> Result<&Arc<Self>, Status> {
         let message = "this API server keeps no journal: it has no --journal-dir, or --journal-retention is 0";
         journal.ok_or_else(|| Status::failure(404, REASON_NO_JOURNAL, message))
+    }
+
+    /// Names the other API servers that run and keep a journal. Gaps are filled from them.
+    pub fn set_peers(&self, peers: &[SocketAddr]) {
+        let is_changed = *self.peers.borrow() != peers;
+        if is_changed {
+            self.peers.send_replace(peers.to_vec());
+        }
     }
 
     /// For the recorder: what requests read from now on.
@@ -68,6 +98,15 @@ impl Journal {
     /// 503 if the store does not respond, or the journal is not open.
     pub async fn catch_up(&self) -> Result<View, Status> {
         let revision = self.objects.store.current_revision().await?;
+        self.until_recorded(revision).await;
+
+        let mut view = self.view()?;
+        view.behind = view.reader.coverage().behind(revision, Timestamp::now());
+        Ok(view)
+    }
+
+    /// Returns when the journal has reached a revision that the store has, or after [`CATCH_UP_WAIT`].
+    pub async fn until_recorded(&self, revision: i64) {
         let has_reached = |reader: &Option<Reader>| reader.as_ref().is_some_and(|it| it.last_revision() >= revision);
 
         let mut published = self.published.subscribe();
@@ -77,10 +116,6 @@ impl Journal {
         if tokio::time::timeout(CATCH_UP_WAIT, published.wait_for(has_reached)).await.is_err() {
             tracing::debug!(revision, "the journal has not caught up");
         }
-
-        let mut view = self.view()?;
-        view.behind = view.reader.coverage().behind(revision, Timestamp::now());
-        Ok(view)
     }
 
     /// The journal as far as it is recorded now. It needs neither the store nor the disk.

@@ -11,8 +11,6 @@ use xebec_journal_core::documents::Unreadable;
 pub struct Version {
     /// Without a `resourceVersion`. A built-in object is in today's storage version, and a custom one as it was stored.
     pub object: Value,
-    /// The stored form before encryption. It may end in the nonce of its write (ADR 41).
-    pub plaintext: Bytes,
 }
 
 impl Journal {
@@ -36,6 +34,6 @@ impl Journal {
             Some(served) => decode_stored(served, &plaintext).ok().map(|(object, _)| served.typed(object)),
             None => codec::decode_any(&plaintext).ok(),
         };
-        Ok(object.filter(Value::is_object).map(|object| Version { object, plaintext }).ok_or(Unreadable::Undecodable))
+        Ok(object.filter(Value::is_object).map(|object| Version { object }).ok_or(Unreadable::Undecodable))
     }
 }

@@ -177,6 +177,9 @@ async fn storage_size(app: &App) -> String {
 
 async fn metrics(app: &App) -> Reply {
     let further = storage_size(app).await + &crate::admission::encode_step_metrics();
+    if let Some(journal) = &app.journal {
+        journal.update_metrics();
+    }
     app.metrics.set_release(app.objects.registry.features().release);
     app.metrics.set_flow_control(app.fairness.usage(), app.fairness.nominal_seats());
     let caches =

@@ -68,6 +68,7 @@ impl SelfCheck {
             "kubelets": kubelets?,
             "space": app.pipeline.space.ledger().report(),
             "oldAuditLogs": old_audit_logs,
+            "journal": app.journal.as_ref().map(|journal| journal.self_check()),
             "deniedWrites": app.denied_writes.lasting(now),
             "incompleteRoles": incomplete_roles?,
             "failingConversions": failing_conversions(app, &resources, now),

@@ -3,7 +3,10 @@
 //! Taking a turn is a write, which a full store rejects, and compacting is the way out of a full store. So under NOSPACE every
 //! master compacts without a turn, and keeps no history. Upstream has no such way out. Before that, a master through which
 //! [much was rewritten](xebec_apiserver_core::space) compacts without a turn too, and keeps a few seconds.
+//!
+//! Neither leaves the journal much time, so both first let this server's recorder catch up. The other masters fill theirs from it.
 
+use crate::journal::Journal;
 use crate::storage::Pipeline;
 use crate::store::{Compare, Outcome, Store, StoreError, Txn};
 use bytes::Bytes;
@@ -26,11 +29,11 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_secs(5);
 const RETAINED_EARLY: Duration = Duration::from_secs(10);
 
 /// Compacts for ever.
-pub async fn compact(pipeline: Arc<Pipeline>) {
-    tokio::join!(compact_in_turns(&pipeline), compact_while_short(&pipeline));
+pub async fn compact(pipeline: Arc<Pipeline>, journal: Option<Arc<Journal>>) {
+    tokio::join!(compact_in_turns(&pipeline), compact_while_short(&pipeline, journal.as_deref()));
 }
 
-async fn compact_while_short(pipeline: &Pipeline) {
+async fn compact_while_short(pipeline: &Pipeline, journal: Option<&Journal>) {
     let store = &pipeline.objects.store;
     let mut compacted = 0;
     let mut compacted_at = Instant::now();
@@ -47,8 +50,8 @@ async fn compact_while_short(pipeline: &Pipeline) {
         let is_needed = pipeline.space.ledger().needs_compaction();
         let is_due = compacted_at.elapsed() >= POLL_INTERVAL_MAX;
         let result = match retained {
-            _ if is_due && usage.is_full => Some(compact_all(store, compacted).await),
-            Some(retained) if is_due && is_needed => Some(compact_early(store, retained).await),
+            _ if is_due && usage.is_full => Some(compact_all(store, journal, compacted).await),
+            Some(retained) if is_due && is_needed => Some(compact_early(store, journal, retained).await),
             _ => None,
         };
 
@@ -82,17 +85,25 @@ impl RecentRevisions {
     }
 }
 
-async fn compact_early(store: &Store, revision: i64) -> Result<i64, StoreError> {
-    store.compact(revision).await?;
+/// A journal that does not catch up delays it by a few seconds.
+async fn compact_when_recorded(store: &Store, journal: Option<&Journal>, revision: i64) -> Result<(), StoreError> {
+    if let Some(journal) = journal {
+        journal.until_recorded(revision).await;
+    }
+    store.compact(revision).await
+}
+
+async fn compact_early(store: &Store, journal: Option<&Journal>, revision: i64) -> Result<i64, StoreError> {
+    compact_when_recorded(store, journal, revision).await?;
     tracing::warn!(revision, "the store is short of space; compacted its history early");
     Ok(revision)
 }
 
 /// Compacts up to the current revision, unless that is `compacted`, and returns it.
-async fn compact_all(store: &Store, compacted: i64) -> Result<i64, StoreError> {
+async fn compact_all(store: &Store, journal: Option<&Journal>, compacted: i64) -> Result<i64, StoreError> {
     let revision = store.current_revision().await?;
     if revision != compacted {
-        store.compact(revision).await?;
+        compact_when_recorded(store, journal, revision).await?;
         tracing::warn!(revision, "the store is full; compacted all its history");
     }
     Ok(revision)

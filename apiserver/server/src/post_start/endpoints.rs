@@ -10,6 +10,7 @@ use super::controller_rights;
 use crate::authn::Authenticator;
 use crate::cluster_version::ClusterVersion;
 use crate::flags::EndpointReconciler;
+use crate::journal::Journal;
 use crate::objects::Objects;
 use crate::storage::{Pipeline, ensure, reconcile};
 use crate::store::{Compare, Outcome, StoreError, Txn, prefix_end};
@@ -39,6 +40,8 @@ const LEASES: &str = "masterleases/";
 const RELEASE_ANNOTATION: &str = "xebec.io/release";
 /// On a master's key: its `--emulated-version`.
 const EMULATED_ANNOTATION: &str = "xebec.io/emulated-version";
+/// On the key of a master that keeps a journal: the port at which it serves the blocks.
+const JOURNAL_PORT_ANNOTATION: &str = "xebec.io/journal-port";
 
 /// The masters whose keys exist.
 #[derive(Debug)]
@@ -48,6 +51,8 @@ struct Masters {
     has_older_release: bool,
     /// Of all but this one.
     cache_reports: Vec<CacheReport>,
+    /// The others that keep a journal.
+    journal_peers: Vec<SocketAddr>,
 }
 
 /// This master's key.
@@ -67,6 +72,8 @@ pub struct MasterEndpoints {
     pub reconciler: EndpointReconciler,
     /// Set while another master has filled a watch cache that this one cannot.
     pub has_better_peer: Arc<AtomicBool>,
+    /// It is told of the other masters with each renewal.
+    pub journal: Option<Arc<Journal>>,
 }
 
 impl MasterEndpoints {
@@ -135,6 +142,9 @@ impl MasterEndpoints {
             self.cluster_version.refresh(),
             self.authenticator.revocations.refresh(objects),
         )?;
+        if let Some(journal) = &self.journal {
+            journal.set_peers(&masters.journal_peers);
+        }
         if let Some(own) = registration {
             self.compare_caches(own, &masters.cache_reports).await;
         }
@@ -176,6 +186,9 @@ impl MasterEndpoints {
         meta::set_annotation(&mut object, NEWEST_RELEASE_ANNOTATION, &Release::NEWEST.to_string());
         if let Some(emulated) = self.cluster_version.flags.emulated_version {
             meta::set_annotation(&mut object, EMULATED_ANNOTATION, &emulated.to_string());
+        }
+        if self.journal.is_some() {
+            meta::set_annotation(&mut object, JOURNAL_PORT_ANNOTATION, &self.address.port().to_string());
         }
         cache_report.write(&mut object);
         let value = codec::encode_envelope(&gvk, &object).map_err(|error| StoreError::Refused(error.to_string()))?;
@@ -251,11 +264,18 @@ async fn masters(objects: &Objects, own: IpAddr) -> Result<Masters, StoreError> 
 
     let is_ready = |report: &CacheReport| !reports.iter().any(|(_, other)| report.is_worse_than(other));
     let of_others = reports.iter().filter(|(address, _)| *address != own);
+    let journals = leases.iter().filter_map(|(address, lease)| journal_address(address, lease));
     Ok(Masters {
         addresses: reports.iter().filter(|(_, report)| is_ready(report)).map(|(address, _)| *address).collect(),
         has_older_release: leases.iter().any(|(_, lease)| meta::annotation(lease, RELEASE_ANNOTATION).is_none()),
         cache_reports: of_others.map(|(_, report)| report.clone()).collect(),
+        journal_peers: journals.filter(|address| address.ip() != own).collect(),
     })
+}
+
+fn journal_address(address: &str, lease: &Value) -> Option<SocketAddr> {
+    let port = meta::annotation(lease, JOURNAL_PORT_ANNOTATION)?.parse().ok()?;
+    Some(SocketAddr::new(address.parse().ok()?, port))
 }
 
 /// The Kubernetes versions that the running masters can serve.

@@ -45,6 +45,8 @@ use xebec_traces::SpanKind;
 pub(super) const MESSAGE_BYTES_MAX: usize = 512 * 1024 * 1024;
 /// A page of a range ends at this size, whatever its number of keys. etcd, and release 0.4, go by the number alone.
 const PAGE_BYTES: usize = 8 * 1024 * 1024;
+/// A key that is never written, for reads of which only the response's header matters.
+pub(super) const REVISION_KEY: &[u8] = b"compact_rev_key/xebec-revision";
 /// Pause between two rounds over all endpoints.
 pub(super) const ROUND_PAUSE: Duration = Duration::from_millis(50);
 /// For connecting, and for a ping. A request turns to another endpoint sooner, and a broken connection ends all watches.
@@ -269,12 +271,7 @@ impl Store {
 
     /// The store's revision now, linearizably: every write acknowledged before this call is at or below it.
     pub async fn current_revision(&self) -> Result<i64, StoreError> {
-        let request = RangeRequest {
-            // A key that is never written: only the response header matters.
-            key: Bytes::from_static(b"compact_rev_key/xebec-revision"),
-            count_only: true,
-            ..Default::default()
-        };
+        let request = RangeRequest { key: Bytes::from_static(REVISION_KEY), count_only: true, ..Default::default() };
         Ok(self.range(request).await?.revision)
     }
 
@@ -413,7 +410,7 @@ impl Store {
     }
 
     /// The revision of the last response; any later request is applied after it.
-    pub(super) fn seen(&self) -> i64 {
+    pub fn seen(&self) -> i64 {
         self.seen.load(Ordering::Acquire)
     }
 

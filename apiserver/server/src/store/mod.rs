@@ -4,6 +4,7 @@ mod attempt;
 mod attribution;
 mod batched_commits;
 mod batched_reads;
+mod changes;
 mod client;
 mod commit;
 mod epoch;
@@ -15,6 +16,7 @@ mod write_outcome;
 
 pub use attribution::{OWN_USER, own_author};
 pub use batched_reads::BatchedReads;
+pub use changes::{Changes, Head};
 pub use client::{Kv, Store, StoreConfig, prefix_end};
 pub use commit::Timing;
 pub use lease::LeaseHold;

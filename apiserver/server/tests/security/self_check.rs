@@ -20,7 +20,7 @@ async fn a_healthy_server_finds_nothing_and_says_so_only_with_a_permission() {
 
     let nothing = json!({
         "staleCaches": [], "unfilledCaches": {}, "unreadable": {}, "failingWebhooks": [], "failingConversions": {}, "expiringNodes": {},
-        "oldAuditLogs": null, "deniedWrites": [], "revokedNodes": [], "incompleteRoles": [], "kubelets": {"unreachable": {}, "reachesOthers": false},
+        "oldAuditLogs": null, "journal": null, "deniedWrites": [], "revokedNodes": [], "incompleteRoles": [], "kubelets": {"unreachable": {}, "reachesOthers": false},
     });
     let (status, mut found) = api.get(PATH).await;
     assert!(found.as_object_mut().unwrap().remove("space").unwrap()["shortage"].is_null());

@@ -64,7 +64,7 @@ impl World {
         let authorities = ClusterAuthorities::load_or_create(&directory.path().join("ca")).expect("authorities");
         let names = MasterNames {
             host: "localhost".into(),
-            addresses: vec!["127.0.0.1".parse().expect("an address")],
+            addresses: ["127.0.0.1", "127.0.0.2"].map(|address| address.parse().expect("an address")).into(),
             api_addresses: Vec::new(),
             cluster_domain: "cluster.local".into(),
         };
@@ -117,6 +117,20 @@ impl World {
         let url = format!("https://{}", listener.local_addr().expect("bound"));
         tokio::spawn(run_on(self.flags(flags).expect("valid flags"), listener, self.stop.clone()));
         url
+    }
+
+    /// As [`Self::server_with`], for a server that others reach at `host`, which is 127.0.0.1 or 127.0.0.2, and that can stop alone.
+    pub async fn master(&self, host: &str, flags: &[&str]) -> Master {
+        let listener = TcpListener::bind((host, 0)).await.expect("a port");
+        let url = format!("https://{}", listener.local_addr().expect("bound"));
+        let advertised = format!("--advertise-address={host}");
+        let flags = self.flags(&[flags, &[advertised.as_str()][..]].concat()).expect("valid flags");
+
+        let stop = self.stop.child_token();
+        let task = tokio::spawn(run_on(flags, listener, stop.clone()));
+        let admin = self.client(&url, Some("admin"));
+        eventually("the API server is ready", async || admin.get("/readyz").await.0 == StatusCode::OK).await;
+        Master { url, admin, stop, task }
     }
 
     /// Why an API server does not start with these flags.
@@ -263,6 +277,23 @@ impl World {
 impl Drop for World {
     fn drop(&mut self) {
         self.stop.cancel();
+    }
+}
+
+/// One running API server.
+pub struct Master {
+    pub url: String,
+    pub admin: Api,
+    stop: CancellationToken,
+    task: tokio::task::JoinHandle<Result<(), xebec_apiserver::Error>>,
+}
+
+impl Master {
+    /// Stops it as SIGTERM does, and waits for that.
+    pub async fn stop(self) {
+        self.stop.cancel();
+        let ended = tokio::time::timeout(PATIENCE, self.task).await.expect("it stops");
+        ended.expect("no panic").expect("no error");
     }
 }
 
