@@ -20,6 +20,8 @@ use crate::shared_flags;
 
 /// The store's flags that configure the log, which in a master belongs to the whole process.
 const STORE_LOG_FLAGS: [&str; 3] = ["log_level", "log_format", "log_outputs"];
+/// In the data directory: the API server's copy of the journal of changes.
+const JOURNAL_DIR: &str = "journal";
 /// With the time that the children have to stop, this stays within the 90 s after which systemd kills a service.
 const SHUTDOWN_DELAY_MAX: Duration = Duration::from_secs(30);
 
@@ -93,7 +95,8 @@ pub(super) fn check_data_dir(master: &Flags, store: &xebec_store::Flags) -> Resu
         let configured = [Some(store_dir), Some(&master.cert_dir), store.wal_dir.as_ref()];
         // Files such as logs and kubeconfigs hold no data; a store's directory has subdirectories.
         let is_data = path.is_dir() || path.extension().is_some_and(|extension| extension == "db");
-        !is_data || name == "lost+found" || configured.into_iter().flatten().any(|own| own.starts_with(&path))
+        let is_known = name == "lost+found" || name == JOURNAL_DIR;
+        !is_data || is_known || configured.into_iter().flatten().any(|own| own.starts_with(&path))
     };
     match names(&master.data_dir).find(|name| !is_own(name)) {
         Some(name) => bail!(
@@ -181,6 +184,7 @@ pub(super) fn apiserver(master: &Flags, store: &xebec_store::Flags) -> Result<xe
         kubelet_client_certificate: Some(file("apiserver-kubelet-client.crt")),
         kubelet_client_key: Some(file("apiserver-kubelet-client.key")),
         kubelet_certificate_authority: Some(file("ca.crt")),
+        journal.journal_dir: Some(master.data_dir.join(JOURNAL_DIR)),
     });
     if flags.service_account_signing_endpoint.is_none() {
         set_unless_overridden!(flags, overrides, {

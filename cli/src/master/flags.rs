@@ -23,7 +23,7 @@ pub struct Flags {
     /// Directory of certificates and keys, with kubeadm's file names (see docs/configuration.md)
     #[arg(long)]
     pub cert_dir: PathBuf,
-    /// Directory for the store's data and the generated kubeconfig files
+    /// Directory for the store's data, the journal of changes and the generated kubeconfig files
     #[arg(long)]
     pub data_dir: PathBuf,
     /// IP address at which the other masters and the nodes reach this master

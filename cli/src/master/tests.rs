@@ -42,6 +42,7 @@ fn components_are_configured_from_the_masters_flags() {
     assert_eq!(all.apiserver.etcd_servers, ["https://192.0.2.1:2379"]);
     assert_eq!(all.apiserver.tls_cert_file, dir.path().join("certs/apiserver.crt"));
     assert_eq!(all.apiserver.etcd_prefix, "/registry");
+    assert_eq!(all.apiserver.journal.dir(), Some(dir.path().join("data/journal").as_path()));
     assert_eq!(all.loops.controllers.node_monitor_grace_period, Duration::from_secs(90));
     assert!(fs::read_to_string(all.loops.scheduler.kubeconfig).unwrap().contains("https://127.0.0.1:6443"));
 }
@@ -70,6 +71,15 @@ fn an_operators_flags_reach_their_component_and_take_precedence() {
 }
 
 #[test]
+fn the_journal_is_limited_or_turned_off_without_naming_its_directory() {
+    let dir = master_dir();
+    let journal = |flag| configure(&dir, &[flag]).unwrap().apiserver.journal;
+
+    assert_eq!(journal("--apiserver-arg=journal-retention=2d").journal_retention, Duration::from_hours(48));
+    assert_eq!(journal("--apiserver-arg=journal-retention=0").dir(), None);
+}
+
+#[test]
 fn an_external_token_signer_replaces_the_masters_key_files() {
     let dir = master_dir();
     let all = configure(&dir, &["--apiserver-arg=service-account-signing-endpoint=@signer"]).unwrap();
@@ -95,6 +105,7 @@ fn a_flag_that_a_component_cannot_use_is_rejected_by_name() {
 #[test]
 fn a_master_does_not_start_empty_beside_data_that_was_restored_into_its_directory() {
     let dir = master_dir();
+    fs::create_dir_all(dir.path().join("data/journal")).unwrap();
     configure(&dir, &[]).unwrap();
     fs::create_dir_all(dir.path().join("data/member")).unwrap();
     assert!(configure(&dir, &[]).unwrap_err().to_string().contains("refusing to start an empty store beside"));
