@@ -224,6 +224,11 @@ groups:
         for: 15m
         annotations:
           summary: "This does not hold: the masters' certificates and CAs have time left. Run `xebec status`."
+      - alert: XebecHealthJournal
+        expr: max by (severity) (xebec_health_findings{check="journal"}) > 0
+        for: 3m
+        annotations:
+          summary: "This does not hold: each master records the journal of changes, and has no recent gap or damaged segment. Run `xebec status`."
       - alert: XebecHealthBackups
         expr: max by (severity) (xebec_health_findings{check="backups"}) > 0
         for: 15m

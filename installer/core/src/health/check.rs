@@ -54,6 +54,8 @@ pub enum Check {
     Space,
     /// The masters' certificates and CAs have time left.
     Certificates,
+    /// Each master records the journal of changes, and has no recent gap or damaged segment.
+    Journal,
     /// The newest backup is recent, and has the keys that its data needs.
     Backups,
     /// The masters run one release and one valid configuration, and no change is unfinished.
@@ -65,7 +67,7 @@ pub enum Check {
 }
 
 impl Check {
-    pub const ALL: [Self; 28] = [
+    pub const ALL: [Self; 29] = [
         Self::Masters,
         Self::StoreWrites,
         Self::StoredObjects,
@@ -90,6 +92,7 @@ impl Check {
         Self::Namespaces,
         Self::Space,
         Self::Certificates,
+        Self::Journal,
         Self::Backups,
         Self::Configuration,
         Self::Hardware,
@@ -123,6 +126,7 @@ impl Check {
             Self::Namespaces => "namespaces",
             Self::Space => "space",
             Self::Certificates => "certificates",
+            Self::Journal => "journal",
             Self::Backups => "backups",
             Self::Configuration => "configuration",
             Self::Hardware => "hardware",
@@ -130,10 +134,10 @@ impl Check {
         }
     }
 
-    /// Whether a change is stopped for it. Masters differ during every change, restarts keep disks and CPUs busy, and an upgrade
-    /// cordons nodes.
+    /// Whether a change is stopped for it. Masters differ during every change, restarts keep disks and CPUs busy, an upgrade
+    /// cordons nodes, and a release without a journal leaves a gap in it.
     pub(super) fn judges_changes(self) -> bool {
-        !matches!(self, Self::Configuration | Self::Hardware | Self::Redundancy | Self::Scheduling)
+        !matches!(self, Self::Configuration | Self::Hardware | Self::Redundancy | Self::Scheduling | Self::Journal)
     }
 }
 

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use super::{
     Check, Finding, failed_calls,
     finding::{bounded, printable},
+    journal::{self, Journal},
     space::{self, Space},
 };
 use crate::names::listed;
@@ -34,6 +35,8 @@ pub struct SelfCheck {
     pub denied_writes: Vec<DeniedWrite>,
     /// The path of an audit log whose rotated files from an earlier release are past the retention.
     pub old_audit_logs: Option<String>,
+    /// `None` if the server keeps no journal.
+    pub journal: Option<Journal>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -138,6 +141,7 @@ pub fn findings(servers: &Servers, now: Timestamp) -> Vec<Finding> {
     findings.extend(failed_calls::of_kubelets(servers));
     findings.extend(failed_calls::of_conversions(servers));
     findings.extend(space::finding(servers));
+    findings.extend(journal::findings(servers, now));
     findings.extend(expiring_nodes(servers, now));
     findings.extend(revoked_nodes(servers));
     findings.extend(outdated(servers));

@@ -8,6 +8,10 @@ use crate::{
     survey::Survey,
 };
 
+/// The journal keeps what the store had, and nothing encrypts that again: a key is rotated because it may be known.
+const JOURNAL_WARNING: &str =
+    "once the old key is retired, the journal's earlier versions of Secrets can no longer be compared or undone";
+
 /// The keys that are replaced beside the masters' certificates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Kinds {
@@ -87,6 +91,7 @@ pub fn plan(seen: &Observation, wanted: Kinds, force: bool) -> Result<Plan<Step>
 
     if kinds.encryption {
         plan.steps.push(Step::RewriteSecrets);
+        plan.warnings.push(JOURNAL_WARNING.to_owned());
     }
     if kinds.ca {
         plan.steps.push(Step::AwaitNodes);
@@ -145,6 +150,13 @@ mod tests {
             Observation { unfinished: Some(Unfinished { kinds: ENCRYPTION, has_switched: true }), ..seen("serving") };
         assert_eq!(plan(&resumed, Kinds::default(), true).unwrap().steps, [AwaitMasters, RewriteSecrets, Retire]);
         assert_refused(plan(&resumed, CA, true), "another rotation is not finished");
+    }
+
+    #[test]
+    fn the_plan_says_what_the_journal_loses_with_its_key() {
+        let warns =
+            |kinds| plan(&seen("serving"), kinds, false).unwrap().warnings.iter().any(|it| it == JOURNAL_WARNING);
+        assert!(warns(ENCRYPTION) && !warns(CA));
     }
 
     #[test]
