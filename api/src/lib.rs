@@ -12,6 +12,7 @@
 pub mod codec;
 pub mod cron;
 pub mod declared_features;
+pub mod deletion_cause;
 mod device_quota;
 pub mod endpoint_differences;
 pub mod feature_gates;

@@ -8,7 +8,7 @@ use crate::authz::Authorizer;
 use crate::cache::Entry;
 use crate::http::{Reply, json_reply, options_status};
 use crate::request::ResourceRequest;
-use crate::storage::{Deleted, Pipeline, delete_object};
+use crate::storage::{Cause, Deleted, Pipeline, delete_object};
 use http::StatusCode;
 use std::sync::Arc;
 use xebec_api::{GroupVersionKind, Status, meta};
@@ -38,7 +38,8 @@ pub async fn delete(
 
     let descriptor = &request.served.descriptor;
     request.recorder.warn_all(deletion::warning(descriptor, &options).map(str::to_owned));
-    let deleted = delete_object(pipeline, request, &request.info.name, &options).await?;
+    let cause = Cause::of(request).await?;
+    let deleted = delete_object(pipeline, request, &request.info.name, &options, &cause).await?;
 
     match deleted {
         Deleted::Marked(object) => respond::object(request, StatusCode::OK, &object),
@@ -80,6 +81,7 @@ pub async fn delete_collection(
 ) -> Result<Reply, Status> {
     let (options, _) = options(request, payload)?;
     let list = ListOptions::parse(&request.query, false).map_err(options_status)?;
+    let cause = Cause::of(request).await?;
     let listed = collect(request, &list).await?;
     request.recorder.warn_all(deletion::warning(&request.served.descriptor, &options).map(str::to_owned));
 
@@ -90,7 +92,7 @@ pub async fn delete_collection(
         let round;
         (round, rest) = rest.split_at(round_length(rest.iter().map(|entry| entry.size_bytes()), at_once));
 
-        let deletions = round.iter().map(|entry| delete_listed(pipeline, request, entry, &options));
+        let deletions = round.iter().map(|entry| delete_listed(pipeline, request, entry, &options, &cause));
         for (entry, is_deleted) in round.iter().zip(futures::future::join_all(deletions).await) {
             if is_deleted? {
                 entries.push(Arc::clone(entry));
@@ -118,11 +120,12 @@ async fn delete_listed(
     request: &ResourceRequest,
     entry: &Entry,
     options: &DeleteOptions,
+    cause: &Cause,
 ) -> Result<bool, Status> {
     let object = entry.outline();
     let one =
         pipeline.derived_request(request, &request.served, Verb::Delete, meta::namespace(&object), meta::name(&object));
-    match delete_object(pipeline, &one, meta::name(&object), options).await {
+    match delete_object(pipeline, &one, meta::name(&object), options, cause).await {
         Ok(_) => Ok(true),
         Err(status) if status.code == 404 => Ok(false),
         Err(status) => Err(status),

@@ -5,7 +5,7 @@ use super::respond;
 use crate::admission::Admission;
 use crate::http::{Reply, options_status};
 use crate::request::ResourceRequest;
-use crate::storage::{ObjectUpdater, Pipeline, delete_object, update_object};
+use crate::storage::{Cause, ObjectUpdater, Pipeline, delete_object, update_object};
 use http::StatusCode;
 use serde_json::{Value, json};
 use xebec_api::{GroupVersionKind, Status, meta};
@@ -140,7 +140,7 @@ async fn remove(
 
     options.uid = Some(meta::uid(pod).to_owned());
     let pods = pipeline.dependent_request(request, "", "pods", Verb::Delete, name)?;
-    delete_object(pipeline, &pods, name, &options).await.map(drop)
+    delete_object(pipeline, &pods, name, &options, &Cause::Request).await.map(drop)
 }
 
 /// Takes one disruption from the budget that covers the pod, in the store, so that two evictions never share it.

@@ -269,6 +269,13 @@ impl Objects {
         resources
     }
 
+    /// The resource that an owner reference names, in one of its versions, if the store holds its objects.
+    pub fn stored_kind(&self, group: &str, kind: &str) -> Option<Arc<ServedResource>> {
+        let is_it = |served: &&Arc<ServedResource>| served.api.kind == kind && served.api.group == group;
+        let found = self.registry.all().find(is_it).cloned();
+        found.or_else(|| self.crd_registry().all().find(is_it).cloned()).filter(|served| served.is_stored())
+    }
+
     /// Key of an object.
     pub fn key(&self, served: &ServedResource, namespace: &str, name: &str) -> String {
         [&self.prefix, "/", &served.storage_path, "/", &served.local_key(namespace, name)].concat()

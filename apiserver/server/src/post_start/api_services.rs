@@ -4,7 +4,7 @@ use crate::aggregation::API_SERVICES;
 use crate::bootstrapped::Bootstrapped;
 use crate::crd_registry::CrdRegistry;
 use crate::registry::ServedResource;
-use crate::storage::{Pipeline, delete_object, ensure, update, update_status};
+use crate::storage::{Cause, Pipeline, delete_object, ensure, update, update_status};
 use futures::{StreamExt as _, stream};
 use serde_json::Value;
 use std::sync::Arc;
@@ -93,7 +93,7 @@ async fn apply(pipeline: &Pipeline, served: &Arc<ServedResource>, change: Change
             let request = pipeline.own_request(served, Verb::Delete, "", meta::name(&object));
             let resource_version = Some(meta::resource_version(&object).to_owned());
             let options = DeleteOptions { resource_version, ..DeleteOptions::default() };
-            delete_object(pipeline, &request, meta::name(&object), &options).await.map(drop)
+            delete_object(pipeline, &request, meta::name(&object), &options, &Cause::Request).await.map(drop)
         }
     }
 }

@@ -5,19 +5,20 @@
 //! a deletion timestamp (apiextensions-apiserver's naming, establishing and finalizer controllers). Each terminating
 //! CRD has a task that deletes its objects and waits for their finalizers. The CRD's own finalizer is removed only by a
 //! transaction that finds no object left. A CRD that shares its key prefix with a built-in resource must delete no
-//! objects.
+//! objects. An undo may cancel the deletion, so each object's transaction compares the CRD.
 
 use crate::cache::Snapshot;
 use crate::http::Metrics;
 use crate::objects::{Objects, Stored};
 use crate::registry::ServedResource;
-use crate::storage::{Pipeline, commit, delete_object};
+use crate::storage::{Cause, Pipeline, commit, delete_object};
 use crate::store::{Compare, Txn, own_author};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
+use xebec_api::deletion_cause::REASON_CHANGED;
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::RequestContext;
 use xebec_apiserver_core::custom::{CLEANUP, is_true, naming};
@@ -141,11 +142,12 @@ fn context(pipeline: &Pipeline, served: &Arc<ServedResource>) -> RequestContext 
     pipeline.own_request(served, Verb::Update, "", "").ctx
 }
 
-/// The finalizer tasks of terminating CRDs, by UID.
+/// The finalizer tasks of terminating CRDs, by UID and generation. An undo raises that, so the task of a deletion that it has
+/// cancelled never stands in for the next one's.
 #[derive(Default)]
 struct Finalizers {
     tasks: JoinSet<()>,
-    in_flight: BTreeMap<String, tokio::task::AbortHandle>,
+    in_flight: BTreeMap<(String, i64), tokio::task::AbortHandle>,
 }
 
 impl Finalizers {
@@ -154,15 +156,18 @@ impl Finalizers {
         self.in_flight.retain(|_, task| !task.is_finished());
 
         for (name, (_, definition)) in &names.0 {
-            let waits = meta::finalizers(definition).contains(&CLEANUP);
-            let uid = meta::uid(definition).to_owned();
-            if meta::deletion_timestamp(definition).is_none() || !waits || self.in_flight.contains_key(&uid) {
+            let deletion = (meta::uid(definition).to_owned(), meta::generation(definition));
+            if !awaits_cleanup(definition) || self.in_flight.contains_key(&deletion) {
                 continue;
             }
-            let task = self.tasks.spawn(finalize(Arc::clone(pipeline), name.to_string(), uid.clone()));
-            self.in_flight.insert(uid, task);
+            let task = self.tasks.spawn(finalize(Arc::clone(pipeline), name.to_string(), deletion.0.clone()));
+            self.in_flight.insert(deletion, task);
         }
     }
+}
+
+fn awaits_cleanup(definition: &Value) -> bool {
+    meta::deletion_timestamp(definition).is_some() && meta::finalizers(definition).contains(&CLEANUP)
 }
 
 /// Deletes a CRD's objects, then removes its finalizer.
@@ -211,13 +216,13 @@ async fn try_finalize(pipeline: &Pipeline, name: &str, uid: &str) -> Result<bool
         }
 
         let Some(stored) = objects.get(definitions, "", name).await? else { return Ok(true) };
-        let waits = meta::finalizers(&stored.object).contains(&CLEANUP);
-        if meta::uid(&stored.object) != uid || !waits {
+        if meta::uid(&stored.object) != uid || !awaits_cleanup(&stored.object) {
             return Ok(true);
         }
 
+        let cause = Cause::Container(Compare::Unchanged { key: stored.key.clone(), mod_revision: stored.revision });
         if let Some(served) = served {
-            delete_listed(pipeline, served, &page).await?;
+            delete_listed(pipeline, served, &page, &cause).await?;
         }
         if next.is_none() {
             break stored;
@@ -247,14 +252,19 @@ async fn try_finalize(pipeline: &Pipeline, name: &str, uid: &str) -> Result<bool
 }
 
 /// Deletes these objects, and no later one that has the name of one of them.
-async fn delete_listed(pipeline: &Pipeline, served: &Arc<ServedResource>, listed: &[Stored]) -> Result<(), Status> {
+async fn delete_listed(
+    pipeline: &Pipeline,
+    served: &Arc<ServedResource>,
+    listed: &[Stored],
+    cause: &Cause,
+) -> Result<(), Status> {
     for Stored { object, .. } in listed {
         let request = pipeline.own_request(served, Verb::Delete, meta::namespace(object), meta::name(object));
         let options = DeleteOptions { uid: Some(meta::uid(object).to_owned()), ..DeleteOptions::default() };
-        match delete_object(pipeline, &request, meta::name(object), &options).await {
+        match delete_object(pipeline, &request, meta::name(object), &options, cause).await {
             Ok(_) => {}
             // Another master was faster.
-            Err(status) if matches!(status.code, 404 | 409) => {}
+            Err(status) if matches!(status.code, 404 | 409) && status.reason != REASON_CHANGED => {}
             Err(status) => return Err(status),
         }
     }

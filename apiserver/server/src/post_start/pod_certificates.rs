@@ -4,7 +4,7 @@
 //! Every API server does so, from the watch cache that the node authorizer follows anyway. A deletion names the UID, so
 //! neither a stale cache nor a faster server makes it hit a newer request of the same name.
 
-use crate::storage::{Pipeline, delete_object};
+use crate::storage::{Cause, Pipeline, delete_object};
 use jiff::Timestamp;
 use serde_json::Value;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ pub async fn expire_pod_certificate_requests(pipeline: Arc<Pipeline>) {
             let request = pipeline.own_request(served, Verb::Delete, meta::namespace(&object), name);
             let options = DeleteOptions { uid: Some(meta::uid(&object).to_owned()), ..DeleteOptions::default() };
             // 404 and 409: another server was faster.
-            if let Err(status) = delete_object(&pipeline, &request, name, &options).await
+            if let Err(status) = delete_object(&pipeline, &request, name, &options, &Cause::Request).await
                 && !matches!(status.code, 404 | 409)
             {
                 tracing::warn!(

@@ -1,9 +1,9 @@
 //! Delete and deletecollection.
 
-use super::Pipeline;
 use super::attempt::is_unchanged;
 use super::autoscaler::encode_keeping;
 use super::commit::{Commit, commit};
+use super::{Cause, Pipeline};
 use crate::admission::Admission;
 use crate::freshness::announce_change;
 use crate::objects::Stored;
@@ -27,12 +27,20 @@ pub enum Deleted {
     Marked(Value),
 }
 
+enum Attempt {
+    Done(Deleted),
+    Conflict,
+    /// One of the compares of its [`Cause`] has failed.
+    CauseChanged,
+}
+
 /// Deletes one object.
 pub async fn delete_object(
     pipeline: &Pipeline,
     request: &ResourceRequest,
     name: &str,
     options: &DeleteOptions,
+    cause: &Cause,
 ) -> Result<Deleted, Status> {
     let descriptor = &request.served.descriptor;
     for _ in 0..CONFLICT_ATTEMPTS_MAX {
@@ -41,11 +49,13 @@ pub async fn delete_object(
         Admission::new(&pipeline.admission, request, Operation::Delete, Options::Delete(options), Some(&stored.object))
             .admit(&mut Value::Null)
             .await?;
-        if let Some(deleted) = try_delete(pipeline, request, stored, options).await? {
-            return Ok(deleted);
-        }
-        if options.resource_version.is_some() {
-            return Err(Status::modified(&descriptor.resource, name));
+
+        let proof = cause.compares(&request.objects, &stored.object).await?;
+        match try_delete(pipeline, request, stored, options, proof).await? {
+            Attempt::Done(deleted) => return Ok(deleted),
+            Attempt::Conflict if options.resource_version.is_some() => break,
+            Attempt::Conflict => {}
+            Attempt::CauseChanged => cause.refused()?,
         }
     }
     Err(Status::modified(&descriptor.resource, name))
@@ -60,13 +70,14 @@ async fn is_outdated(request: &ResourceRequest, stored: &Stored) -> Result<bool,
     Ok(!is_unchanged(request, stored, &stored.object, &encoded, false).await?)
 }
 
-/// One attempt; `None` after a conflict.
+/// One attempt, which commits only if the compares of `proof` hold.
 async fn try_delete(
     pipeline: &Pipeline,
     request: &ResourceRequest,
     stored: Stored,
     options: &DeleteOptions,
-) -> Result<Option<Deleted>, Status> {
+    proof: Vec<Compare>,
+) -> Result<Attempt, Status> {
     let mut decision = deletion::decide(&request.served.descriptor, &stored.object, options, &request.ctx)?;
     if decision == Deletion::Pending && is_outdated(request, &stored).await? {
         decision = Deletion::MarkAndUpdate(stored.object.clone());
@@ -83,7 +94,7 @@ async fn try_delete(
 
     let old_bytes = stored.bytes.len();
     let (mut object, gone) = match decision {
-        Deletion::Pending => return Ok(Some(Deleted::Marked(stored.object))),
+        Deletion::Pending => return Ok(Attempt::Done(Deleted::Marked(stored.object))),
         Deletion::DeleteNow => {
             txn.deletes.push(stored.key.clone());
             allocations.join(&mut txn)?;
@@ -99,11 +110,14 @@ async fn try_delete(
 
     if !options.dry_run {
         announce_change(&request.served, &mut txn);
+        let first_of_proof = txn.checks.len();
+        txn.checks.extend(proof);
         match commit(&request.objects, txn, request.fence.as_ref()).await? {
             Commit::Done(revision) => meta::set_resource_version(&mut object, revision.unsigned_abs()),
-            Commit::Refused(_) => return Ok(None),
+            Commit::Refused(index) if index >= first_of_proof => return Ok(Attempt::CauseChanged),
+            Commit::Refused(_) => return Ok(Attempt::Conflict),
         }
         pipeline.space.record(request, super::space::write(old_bytes, if gone { 0 } else { old_bytes }));
     }
-    Ok(Some(if gone { Deleted::Gone(object) } else { Deleted::Marked(object) }))
+    Ok(Attempt::Done(if gone { Deleted::Gone(object) } else { Deleted::Marked(object) }))
 }

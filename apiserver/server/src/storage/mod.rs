@@ -2,6 +2,7 @@
 
 mod attempt;
 mod autoscaler;
+mod cause;
 pub mod commit;
 mod create;
 mod delete;
@@ -15,6 +16,7 @@ mod update;
 mod written;
 
 pub use attempt::scale_to_update;
+pub use cause::Cause;
 pub use create::{check_name, create_object};
 pub use delete::{Deleted, delete_object};
 pub use pipeline::Pipeline;

@@ -32,7 +32,6 @@ async fn a_slow_master_deletes_no_object_of_a_definition_that_was_created_again(
         api.create(WIDGETS, &widget(&format!("earlier-{index}"), &json!({}))).await;
     }
     api.create(WIDGETS, &widget("reused", &json!({}))).await;
-    api.create(WIDGETS, &widget("the-last", &json!({}))).await;
     assert_eq!(api.delete(&path).await.0, StatusCode::OK);
     eventually("the deletion has begun", async || is_gone(&format!("{WIDGETS}/earlier-0")).await).await;
 
@@ -40,8 +39,14 @@ async fn a_slow_master_deletes_no_object_of_a_definition_that_was_created_again(
     world.store(DEFINITION_KEY, other_definition.into()).await;
     world.store(REUSED_KEY, other_object.into()).await;
 
-    let last_key = "/registry/example.com/widgets/default/the-last";
-    eventually("the master has passed the reused name", async || world.stored(last_key).await.is_none()).await;
+    // Each deletion compares the CRD, so the count is final. The master has time for as many writes as it had objects left.
+    let count = async || api.get(WIDGETS).await.1["items"].as_array().map(Vec::len);
+    let left = count().await;
+    for index in 0..EARLIER_OBJECTS {
+        api.create(super::super::MAPS, &super::super::map(&format!("meanwhile-{index}"))).await;
+    }
+    assert_eq!(count().await, left);
+
     let kept = world.stored(REUSED_KEY).await.expect("the new object stays");
     let kept: serde_json::Value = serde_json::from_slice(&kept).expect("JSON");
     assert_eq!(kept["metadata"]["uid"], other["metadata"]["uid"]);
