@@ -14,6 +14,8 @@ use crate::Quantity;
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 /// Annotation: the control plane, not a user, bound this volume or claim.
 pub const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
+/// Volume annotation: when the binder found the claim gone, if it delays the release.
+pub const CLAIM_GONE_SINCE: &str = "xebec.io/claim-gone-since";
 /// Annotation: the class of a volume or claim, from before `storageClassName`.
 pub const CLASS_BETA: &str = "volume.beta.kubernetes.io/storage-class";
 /// Provisioner of classes whose volumes are created by hand.

@@ -55,6 +55,7 @@ pub mod trust_bundle;
 pub mod unknown_fields;
 pub mod unused_claim;
 pub mod volume;
+pub mod volume_delay;
 
 pub use action::{Action, DeleteOptions, Propagation, Target};
 pub use resource::Resource;

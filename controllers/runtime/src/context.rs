@@ -153,6 +153,7 @@ pub(crate) struct Settings {
     pub(crate) secondary_cidr: Option<(IpNet, u8)>,
     pub(crate) cluster_dns: Option<std::net::IpAddr>,
     pub(crate) local_volumes: bool,
+    pub(crate) volume_deletion_delay: Duration,
     pub(crate) terminated_pods_max: usize,
     pub(crate) load_balancer_cidr: Option<IpNet>,
     pub(crate) cloud: bool,

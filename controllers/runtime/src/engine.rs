@@ -16,7 +16,7 @@ use xebec_client::{
     ObjectKey,
     panics::{self, Panic},
 };
-use xebec_controllers_core::{Action, Failure};
+use xebec_controllers_core::{Action, Failure, meta};
 
 use crate::{
     context::Context,
@@ -93,6 +93,7 @@ impl ControllerLoop {
     pub(crate) fn new(controller: &'static Controller, context: &Arc<Context>) -> Arc<Self> {
         let queue = WorkQueue::new(context.metrics.queue(controller.name));
         (controller.wake)(context, &queue);
+        wake_by_cancelled_deletions(controller, context, &queue);
         Arc::new(Self {
             controller,
             context: Arc::clone(context),
@@ -295,6 +296,20 @@ impl ControllerLoop {
         }
         done.result.map(|()| done.wake)
     }
+}
+
+/// Enqueues a namespace's keys when an undo cancels its deletion. A creation that was refused meanwhile is not tried again.
+fn wake_by_cancelled_deletions(controller: &'static Controller, context: &Arc<Context>, queue: &WorkQueue) {
+    let weak = Arc::downgrade(context);
+    let queue = queue.clone();
+    context.informers.namespaces.on_change(move |change| {
+        let (Some(old), Some(new), Some(context)) = (&change.old, &change.new, weak.upgrade()) else { return };
+        if meta::is_deleting(&**old) && !meta::is_deleting(&**new) && queue.is_open() {
+            for key in (controller.keys)(&context).into_iter().filter(|key| key.namespace == change.key.name) {
+                queue.add(key);
+            }
+        }
+    });
 }
 
 /// The Event that reports a panic on its object, if the key stands for one.

@@ -64,6 +64,7 @@ pub(crate) fn start(fake: &Fake, names: &[&str]) -> Cluster {
             secondary_cidr: None,
             cluster_dns: Some([10, 96, 0, 10].into()),
             local_volumes: true,
+            volume_deletion_delay: Duration::ZERO,
             terminated_pods_max: 1,
             load_balancer_cidr: Some("192.0.2.0/24".parse().unwrap()),
             cloud: true,

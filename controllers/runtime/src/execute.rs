@@ -5,6 +5,7 @@ use http::{Method, Request};
 use kube::{Client, ResourceExt as _, core::PartialObjectMeta};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
+use xebec_api::deletion_cause;
 use xebec_client::{EventType, ObjectKey, Recorder, bulk::wire as bulk_wire, error_text::server_message, failure};
 use xebec_controllers_core::{Action, DeleteOptions, Failure, Propagation, Resource, Target, csr};
 use xebec_failpoints::control_loops::Bug;
@@ -32,7 +33,7 @@ pub(crate) struct PendingWrite {
     pub(crate) resource: Resource,
     pub(crate) key: ObjectKey,
     pub(crate) uid: Option<String>,
-    /// The version the write made.
+    /// The version that the write made, or the one to which a deletion was bound.
     pub(crate) version: Option<u64>,
     /// Whether it was a deletion.
     pub(crate) removed: bool,
@@ -83,6 +84,8 @@ pub(crate) struct Executor {
     independent: Independent,
     /// Overrides the one that follows from the user agent.
     field_manager: Option<&'static str>,
+    /// What the API server must find again in the transaction of each deletion.
+    deletion_cause: Option<&'static str>,
     recorder: Recorder,
     authority: Option<Arc<Authority>>,
     writes: Arc<Semaphore>,
@@ -137,6 +140,11 @@ impl Executor {
             update_only: accounts::update_only(controller),
             independent: Independent::of(controller),
             field_manager: (controller == AGGREGATION_CONTROLLER).then_some(AGGREGATION_CONTROLLER),
+            deletion_cause: match controller {
+                "namespace-controller" => Some(deletion_cause::NAMESPACE),
+                "garbage-collector-controller" => Some(deletion_cause::OWNERS),
+                _ => None,
+            },
             recorder,
             authority,
             writes: Arc::new(Semaphore::new(CONTROLLER_WRITES_AT_ONCE_MAX)),
@@ -298,6 +306,8 @@ impl Executor {
         let mut path = target.resource.path(target.namespace.as_deref(), name, subresource);
         if let Some(manager) = self.field_manager.filter(|_| method != Method::GET) {
             path = format!("{path}?fieldManager={manager}");
+        } else if let Some(cause) = self.deletion_cause.filter(|_| method == Method::DELETE) {
+            path = format!("{path}?{}={cause}", deletion_cause::PARAMETER);
         }
 
         let content = if method == Method::PATCH { patch_content_type(target, body) } else { "application/json" };
@@ -386,7 +396,7 @@ impl Executor {
                 key: ObjectKey::new(target.namespace.clone().unwrap_or_default(), &target.name),
                 uid: options.uid.clone(),
                 // The response may be the object before its deletion, whose version proves nothing.
-                version: None,
+                version: options.resource_version.as_deref().and_then(|version| version.parse().ok()),
                 removed: true,
             })),
             Err(error) if failure::is_not_found(&error) => Ok(None),

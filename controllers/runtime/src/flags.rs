@@ -41,6 +41,9 @@ pub struct Flags {
     /// Provision node-local volumes, and create their StorageClass once. It needs Xebec's node agent.
     #[arg(long, default_value_t = false, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
     pub local_volumes: bool,
+    /// Time for which a CSI volume with the policy Delete outlives its claim, so that `xebec undo` can bring both back, such as 24h.
+    #[arg(long, default_value = "0s", value_parser = parse_duration)]
+    pub csi_volume_deletion_delay: Duration,
     /// CA bundle (PEM) published in every namespace as ConfigMap `kube-root-ca.crt`.
     #[arg(long)]
     pub root_ca_file: Option<PathBuf>,

@@ -27,7 +27,7 @@ use xebec_failpoints::control_loops::Bug;
 
 use crate::{context::Context, discovery::Discovery, execute::Executor, informers::Informers, work_queue::WorkQueue};
 
-/// Absent owners remembered; a UID that is gone never comes back.
+/// Absent owners remembered.
 const ABSENT_OWNERS_MAX: usize = 1_000;
 /// Delay of discovery after a CRD has changed: several change together, and are served a moment later.
 const REDISCOVER: Duration = Duration::from_secs(2);
@@ -69,6 +69,8 @@ pub(crate) struct GraphBuilder {
     discovery_state: watch::Sender<DiscoveryState>,
     /// Called with the namespace of every deleted object.
     listeners: Mutex<Vec<Listener>>,
+    /// Likewise of every new one.
+    arrival_listeners: Mutex<Vec<Listener>>,
     /// Called after every complete list of a kind.
     list_listeners: Mutex<Vec<ListListener>>,
     absent: Mutex<HashSet<OwnerKey>>,
@@ -96,6 +98,9 @@ impl GraphBuilder {
     }
 
     fn apply(&self, resource: &Resource, old: Option<&ObjectMeta>, new: Option<&ObjectMeta>) {
+        if let Some(new) = new {
+            self.note_arrival(resource, old, new);
+        }
         if let Some(item) = new.and_then(|new| Item::new(resource, new)) {
             let wake = self.graph.lock().upsert(item);
             self.wake_all(wake);
@@ -106,6 +111,26 @@ impl GraphBuilder {
             && new.is_none_or(|new| new.uid != old.uid)
         {
             self.drop_item(resource, old.namespace.as_deref().unwrap_or_default(), uid);
+        }
+    }
+
+    /// An undo brings a UID back, and the watch of a dependent may show that first. So an owner's absence is read again for a
+    /// dependent that is new, has other owners, or is no longer being deleted.
+    fn note_arrival(&self, resource: &Resource, old: Option<&ObjectMeta>, new: &ObjectMeta) {
+        let is_known = old.is_some_and(|old| {
+            let is_cancelled = old.deletion_timestamp.is_some() && new.deletion_timestamp.is_none();
+            old.uid == new.uid && old.owner_references == new.owner_references && !is_cancelled
+        });
+        if !is_known {
+            for owner in new.owner_references.iter().flatten() {
+                self.absent.lock().remove(&owner_key(owner, new.namespace.as_deref()));
+            }
+        }
+
+        if let (None, Some(namespace)) = (old, &new.namespace) {
+            for listener in self.arrival_listeners.lock().iter() {
+                listener(resource, namespace);
+            }
         }
     }
 
@@ -267,6 +292,11 @@ impl GraphBuilder {
     /// Calls `listener` with the resource and the namespace of every object that is deleted from now on.
     pub(crate) fn on_gone(&self, listener: impl Fn(&Resource, &str) + Send + Sync + 'static) {
         self.listeners.lock().push(Box::new(listener));
+    }
+
+    /// As [`Self::on_gone`], for every object that is created.
+    pub(crate) fn on_arrived(&self, listener: impl Fn(&Resource, &str) + Send + Sync + 'static) {
+        self.arrival_listeners.lock().push(Box::new(listener));
     }
 
     /// Calls `listener` after every complete list of a kind, since changes between two lists have no events.
@@ -471,6 +501,22 @@ mod tests {
 
         for is_busy in [false, false, false, true] {
             assert_eq!(builder.reconcile("c", ["gone".to_owned()].into()).1.is_some(), is_busy);
+        }
+    }
+
+    #[test]
+    fn an_owner_is_read_again_for_a_dependent_that_returns() {
+        let builder = GraphBuilder::default();
+        let resource = Resource::of::<ConfigMap>();
+        let dependent: ObjectMeta = serde_json::from_value(metadata()).unwrap();
+        let deletion_timestamp = Some(meta::wire_time(jiff::Timestamp::UNIX_EPOCH));
+        let terminating = ObjectMeta { deletion_timestamp, ..dependent.clone() };
+        let owner = owner_key(&cached().owners[0], Some("a"));
+
+        for (before, is_remembered) in [(Some(&dependent), true), (Some(&terminating), false), (None, false)] {
+            builder.remember_absent(owner.clone());
+            builder.apply(&resource, before, Some(&dependent));
+            assert_eq!(builder.is_known_absent(&owner), is_remembered);
         }
     }
 

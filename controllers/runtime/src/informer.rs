@@ -151,9 +151,11 @@ impl<K: Cached + Object> Informer<K> {
             now.as_deref()
                 .is_none_or(|object| meta::is_deleting(object) || Some(meta::uid(object)) != written.uid.as_deref())
         };
+        let version_of = |object: &K| object.metadata().resource_version.as_deref()?.parse::<u64>().ok();
         match written.version {
             Some(version) if !written.removed => *self.seen.borrow() >= version,
-            Some(version) => *self.seen.borrow() >= version || gone(),
+            // An undo may have brought the UID back.
+            Some(version) => gone() || now.as_deref().and_then(version_of).is_some_and(|cached| cached > version),
             None => gone(),
         }
     }

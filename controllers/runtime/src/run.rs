@@ -265,6 +265,7 @@ fn settings(flags: &Flags) -> Result<Settings, Error> {
         secondary_cidr: flags.secondary.cluster_cidr.map(|range| (range, mask(range))),
         cluster_dns: flags.cluster_dns,
         local_volumes: flags.local_volumes,
+        volume_deletion_delay: flags.csi_volume_deletion_delay,
         terminated_pods_max: flags.terminated_pod_gc_threshold,
         load_balancer_cidr: if bare { flags.load_balancer_cidr } else { None },
         cloud: bare,

@@ -12,7 +12,7 @@ use crate::{
     controllers::{ALL_CONTROLLERS, synced},
     engine::{Controller, Decide, RESYNC_PERIOD},
     engine_tests::{creations, replica_set, run_dry, start},
-    fake::{Fake, HELD},
+    fake::{Fake, HELD, TERMINATING},
 };
 
 fn controller(name: &str) -> &'static Controller {
@@ -188,6 +188,21 @@ async fn a_namespace_that_was_created_again_is_not_emptied() {
     fake.put("namespaces", "", json!({ "metadata": { "name": "a", "uid": "new" } }));
     pass(25).await;
     assert_eq!(deletions(&fake), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn pods_are_created_once_the_deletion_of_their_namespace_is_cancelled() {
+    let fake = Fake::new();
+    let metadata = json!({ "name": TERMINATING, "uid": "u", "deletionTimestamp": "2026-01-01T00:00:00Z" });
+    fake.put("namespaces", "", json!({ "metadata": metadata }));
+    fake.put("replicasets", TERMINATING, replica_set(1));
+    let _cluster = start(&fake, &["replicaset-controller"]);
+    pass(60).await;
+    let refused = creations(&fake, "pods");
+
+    fake.put("namespaces", "", json!({ "metadata": { "name": TERMINATING, "uid": "u" } }));
+    pass(1).await;
+    assert!(creations(&fake, "pods") > refused);
 }
 
 #[tokio::test(start_paused = true)]

@@ -136,6 +136,7 @@ impl Flags {
             node_cidr_mask_size_ipv6: self.node_cidr_mask_size_ipv6,
             cluster_dns: self.cluster_dns,
             local_volumes: self.local_volumes,
+            csi_volume_deletion_delay: Default::default(),
             root_ca_file: self.root_ca_file,
             service_account_private_key_file: self.service_account_private_key_file,
             cluster_signing_cert_file: self.cluster_signing_cert_file,

@@ -90,10 +90,10 @@ fn empty_namespace<'a>(
         let mut actions = namespace::reconcile(&observed);
         actions.extend(namespace::release_job_pods(&observed, &pods));
 
-        // A collection's deletion has no precondition, and the namespace may have been finalized and created again.
+        // The namespace may have been finalized and created again. Only Xebec's API server checks that in each deletion.
         if actions.iter().any(|action| matches!(action, Action::DeleteAll { .. })) {
             let stored = Api::<Namespace>::all(executor.client.clone()).get_opt(&key.name).await?;
-            if stored.is_none_or(|stored| stored.metadata.uid != observed.namespace.metadata.uid) {
+            if !stored.is_some_and(|it| it.metadata.uid == observed.namespace.metadata.uid && meta::is_deleting(&it)) {
                 return Ok(Vec::new());
             }
         }

@@ -38,11 +38,19 @@ pub(crate) static RESOURCE_QUOTA: Controller = Controller {
         // Admission only increases usage, so whatever decreases it must enqueue the quota.
         let informers = Arc::downgrade(&context.informers);
         let quotas = queue.clone();
-        context.garbage.on_gone(move |resource, namespace| {
+        let wake = move |resource: &Resource, namespace: &str| {
             let Some(informers) = informers.upgrade() else { return };
             let resource = GroupResource::new(&*resource.group, &*resource.plural);
             for quota in informers.quotas.namespace(namespace).iter().filter(|it| quota::may_limit(it, &resource)) {
                 quotas.add(ObjectKey::of(&**quota));
+            }
+        };
+        context.garbage.on_gone(wake.clone());
+
+        // What an undo restores passes no admission. It restores no pods.
+        context.garbage.on_arrived(move |resource, namespace| {
+            if resource.plural != "pods" {
+                wake(resource, namespace);
             }
         });
 

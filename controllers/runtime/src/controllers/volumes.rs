@@ -9,6 +9,7 @@ use xebec_client::{ObjectKey, failure};
 use xebec_controllers_core::{
     Action, Resource, ephemeral_volume, meta, protection, templates, unused_claim,
     volume::{self, ClaimObserved, VolumeObserved},
+    volume_delay,
 };
 use xebec_failpoints::control_loops::Bug;
 
@@ -97,7 +98,10 @@ async fn bind(context: &Context, executor: &Executor, key: &ObjectKey) -> Result
                 .await?
                 .map(Arc::new);
         }
-        return Ok(volume::reconcile_volume(&VolumeObserved { volume, claim }));
+
+        let observed = VolumeObserved { volume, claim };
+        let delayed = volume_delay::reconcile(&observed, context.settings.volume_deletion_delay, Timestamp::now());
+        return Ok(delayed.unwrap_or_else(|| volume::reconcile_volume(&observed)));
     }
 
     let Some(claim) = informers.claims.get(key) else { return Ok(Vec::new()) };
