@@ -22,6 +22,7 @@ mod selection;
 mod testing;
 pub mod text;
 mod time;
+pub mod undo;
 mod wire;
 
 pub use attribution::{Attribution, Author};

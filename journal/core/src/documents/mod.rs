@@ -12,8 +12,8 @@ pub use changes::{Cause, Change, ChangeList, ChangesQuery, Consequence, ObjectQu
 pub use difference::{FieldDifference, FieldPath, FieldValue, PathStep};
 pub use journal::{BlocksQuery, JournalState, PurgeRequest, PurgeResult};
 pub use undo::{
-    Conflict, ConflictPolicy, Loss, LossReason, Repetition, Step, StepAction, StepFailure, UndoOptions, UndoPlan,
-    UndoRequest, UndoResponse, UndoResult,
+    Conflict, ConflictPolicy, Ignored, Loss, LossReason, Repetition, Step, StepAction, StepFailure, UndoOptions,
+    UndoPlan, UndoRequest, UndoResponse, UndoResult,
 };
 
 /// GET with a [`ChangesQuery`]: a [`ChangeList`].

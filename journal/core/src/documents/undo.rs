@@ -15,7 +15,7 @@ pub struct UndoRequest {
     pub options: UndoOptions,
     /// The [`UndoPlan::digest`] that the user has confirmed. Without it the request is a dry run.
     pub digest: Option<String>,
-    /// The [`UndoResult::id`] of the undo that this request continues.
+    /// The [`UndoResult::id`] of the undo that this request continues. Without it, the ID follows from the digest.
     pub id: Option<String>,
 }
 
@@ -59,7 +59,8 @@ pub struct UndoResponse {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct UndoPlan {
-    /// Identifies what the plan would overwrite. Carrying out a part of the plan does not change it.
+    /// Identifies the selected changes. A request with it selects none that were made after this plan, and overwrites none.
+    /// Carrying out a part of the plan does not change it.
     pub digest: String,
     /// The writes, in order.
     pub steps: Vec<Step>,
@@ -67,6 +68,8 @@ pub struct UndoPlan {
     pub steps_omitted: usize,
     /// The number of objects that are as wanted already.
     pub unchanged: usize,
+    /// What the selection covers, and an undo leaves alone.
+    pub ignored: Ignored,
     /// The later changes that are in the way.
     pub conflicts: Vec<Conflict>,
     /// What cannot return.
@@ -79,6 +82,18 @@ pub struct UndoPlan {
     pub gaps: Vec<Gap>,
 }
 
+/// The numbers of what a selection covers, and an undo leaves alone.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Ignored {
+    /// Changes by the control loops and the nodes.
+    pub control_plane: usize,
+    /// Objects whose deletion began before the selection, and ended in it.
+    pub earlier_deletions: usize,
+    /// Deleted objects that controllers make again, such as pods.
+    pub derived: usize,
+}
+
 /// What an undo does to one object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -87,9 +102,12 @@ pub struct Step {
     pub action: StepAction,
     /// The object.
     pub object: ObjectRef,
-    /// From the object as it is now to what it will be.
+    /// From the object as it is now, or was at its deletion, to what it will be.
     #[serde(default)]
     pub differences: Vec<FieldDifference>,
+    /// The number of further differences, for which the response has no space.
+    #[serde(default)]
+    pub differences_omitted: usize,
 }
 
 /// The kinds of [`Step`].
@@ -115,6 +133,9 @@ pub struct Conflict {
     /// From each field as it is now to what the undo wants. Empty if the whole object was deleted or created since.
     #[serde(default)]
     pub differences: Vec<FieldDifference>,
+    /// The number of further differences, for which the response has no space.
+    #[serde(default)]
+    pub differences_omitted: usize,
     /// The ID of the later change, unless it lies in a gap.
     pub change: Option<i64>,
     /// Its time, likewise.
@@ -152,6 +173,26 @@ pub enum LossReason {
         /// Its name.
         driver: String,
     },
+    /// A released volume's driver may have begun to delete it.
+    #[error("it was released, so the driver {driver} may have deleted its data")]
+    VolumeReleased {
+        /// Its name.
+        driver: String,
+    },
+    /// A local volume's data is aside on its node.
+    #[error(
+        "its data returns only if the node {node} still has it: for 7 days (--deleted-volume-retention), less on a full disk"
+    )]
+    DataOnNode {
+        /// Its name.
+        node: String,
+    },
+    /// Another Service has the address of the load balancer.
+    #[error("its load balancer's address {address} is taken; it gets another")]
+    LoadBalancerTaken {
+        /// The address.
+        address: String,
+    },
     /// Another Service has the ClusterIP.
     #[error("its ClusterIP {address} is taken; it gets another")]
     AddressTaken {
@@ -164,9 +205,21 @@ pub enum LossReason {
         /// The node port.
         port: i64,
     },
-    /// A ServiceAccount returns with a new UID.
+    /// A ServiceAccount, or the Secret of its token, returns with a new UID.
     #[error("it gets a new UID, so its tokens stay invalid")]
     TokensRevoked,
+    /// A bootstrap token was revoked by its deletion.
+    #[error("a bootstrap token stays revoked; create another")]
+    BootstrapToken,
+    /// A Node's pod CIDR may have gone to another.
+    #[error("only its agent can register a Node; undo again afterwards, for its labels")]
+    NodeNotRegistered,
+    /// A Namespace or a CRD was created again. To delete it would delete its contents.
+    #[error("it was created again with another UID, and that one stays")]
+    CreatedAgain,
+    /// Another object of its name waits for finalizers.
+    #[error("another object of its name is being deleted; undo again when that is gone")]
+    NameInUse,
     /// A deleted pod has no controller.
     #[error("no controller creates this pod again")]
     PodWithoutController,
@@ -176,10 +229,10 @@ pub enum LossReason {
         /// Why.
         why: Unreadable,
     },
-    /// Its namespace or its CRD is gone, and the selection does not bring that back.
+    /// Its namespace, its CRD, its owner or its claim is gone, and the selection does not bring that back.
     #[error("it cannot return without {needs}")]
     DependencyGone {
-        /// The Namespace or the CRD.
+        /// What is gone.
         needs: ObjectRef,
     },
 }
@@ -212,6 +265,8 @@ pub struct UndoResult {
     pub remaining: usize,
     /// The steps that failed.
     pub failures: Vec<StepFailure>,
+    /// What turned out not to return, beyond the plan's losses.
+    pub losses: Vec<Loss>,
     /// The clients that made a change again while the undo ran.
     pub repetitions: Vec<Repetition>,
 }
