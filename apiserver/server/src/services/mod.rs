@@ -8,6 +8,8 @@
 mod allocations;
 mod allocator;
 mod node_ports;
+mod taken;
 
 pub use allocations::Allocations;
 pub use allocator::Allocator;
+pub use taken::give_up_taken;

@@ -1,0 +1,51 @@
+//! The step that deletes: a created object, or one in the way of a restore.
+
+use super::Undo;
+use super::progress::Progress;
+use crate::request::ResourceRequest;
+use crate::storage::{Cause, delete_object};
+use std::sync::Arc;
+use xebec_api::{Status, meta};
+use xebec_apiserver_core::request::{DeleteOptions, Propagation, Verb};
+use xebec_journal_core::documents::StepAction;
+use xebec_journal_core::undo::PlannedStep;
+
+impl Undo<'_> {
+    /// An ordinary deletion, with finalizers. Only the built-in plugins admit it, which protect the system's namespaces.
+    pub(super) async fn delete(&self, step: &PlannedStep, progress: &mut Progress) -> Result<(), Status> {
+        let objects = &self.pipeline.objects;
+        let stored = objects.store.get_encrypted(&[step.key.as_str()]).await?.pop().flatten();
+        let uid = match self.case(&step.key, stored).await?.decision.write {
+            Some(write) if write.action == StepAction::Delete => Some(meta::uid(&write.base).to_owned()),
+            Some(write) => write.replaces,
+            None => None,
+        };
+        let Some(uid) = uid else { return Ok(()) };
+
+        let served = match self.built_in(&step.key) {
+            Some(served) => Some(Arc::clone(served)),
+            None => objects.current_crd_registry().await.stored(&step.object.qualified_resource()).cloned(),
+        };
+        let Some(served) = served else {
+            progress.fail(step, "its CRD is not served");
+            return Ok(());
+        };
+
+        let name = &step.object.name;
+        let request = ResourceRequest {
+            client: Some(Arc::clone(&self.author)),
+            ..self.pipeline.own_request(&served, Verb::Delete, &step.object.namespace, name)
+        };
+        let options =
+            DeleteOptions { uid: Some(uid), propagation: Some(Propagation::Background), ..DeleteOptions::default() };
+
+        match Box::pin(delete_object(self.pipeline, &request, name, &options, &Cause::Request)).await {
+            Ok(_) => progress.done(step),
+            // The next plan shows what has become of it.
+            Err(status) if matches!(status.code, 404 | 409) => {}
+            Err(status) if matches!(status.code, 429 | 503 | 504) => return Err(status),
+            Err(status) => progress.fail(step, &status.message),
+        }
+        Ok(())
+    }
+}
