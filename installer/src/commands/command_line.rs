@@ -6,7 +6,7 @@ use futures::future::LocalBoxFuture;
 
 use super::{
     CheckArgs, Location, certs, changes, config, init, join, kubeconfig, member, reset, restore, status,
-    support_bundle, upgrade,
+    support_bundle, undo, upgrade,
 };
 use crate::{backup, machine::Machine};
 
@@ -21,6 +21,8 @@ pub enum Command {
     Status(status::StatusFlags),
     /// Show who changed what and when, or an object as it was
     Changes(Box<changes::ChangesFlags>),
+    /// Take changes back while the cluster serves: restore deleted objects, and revert edits
+    Undo(Box<undo::UndoFlags>),
     /// List or remove masters, or move the store's leadership
     Member(member::Member),
     /// Check, rotate or revoke certificates and keys
@@ -53,6 +55,7 @@ impl Command {
             Self::Join(flags) => Box::pin(join::run(flags, check_args)),
             Self::Status(flags) => Box::pin(status::run(flags, check_args)),
             Self::Changes(flags) => Box::pin(changes::run(*flags)),
+            Self::Undo(flags) => Box::pin(undo::run(*flags)),
             Self::Member(flags) => Box::pin(member::run(flags)),
             Self::Certs(flags) => Box::pin(certs::run(flags, check_args)),
             Self::Backup(location) => {

@@ -32,6 +32,7 @@ mod revoke;
 mod status;
 pub mod support_bundle;
 pub mod token;
+mod undo;
 pub mod upgrade;
 mod upgrade_nodes;
 
