@@ -68,13 +68,13 @@ impl Batch {
     }
 }
 
-/// The first steps that may share a transaction: whole groups, unless the first is too large.
+/// The first steps that may share a transaction: those of one group.
+///
+/// A watch that is cut between two objects with one resourceVersion resumes behind both. Only the dependents of one owner take that
+/// risk, since its operator would otherwise make them anew.
 fn candidates(steps: &[PlannedStep]) -> &[PlannedStep] {
-    let mut count = steps.iter().take(STEPS_MAX).take_while(|step| step.action != StepAction::Delete).count();
-    if let Some(next) = steps.get(count) {
-        count = steps[..count].iter().rposition(|step| step.group != next.group).map_or(count, |last| last + 1);
-    }
-    &steps[..count]
+    let is_joined = |step: &&PlannedStep| step.action != StepAction::Delete && step.group == steps[0].group;
+    &steps[..steps.iter().take(STEPS_MAX).take_while(is_joined).count()]
 }
 
 impl Undo<'_> {
@@ -198,8 +198,8 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_divided_only_if_it_is_too_large() {
-        assert_eq!(candidates(&steps(0..10)).len(), 10);
+    fn a_transaction_has_one_group_or_as_much_of_it_as_fits() {
+        assert_eq!(candidates(&steps(0..10)).len(), 1);
         assert_eq!(candidates(&steps((0..200).map(|index| index / 50))).len(), 50);
         assert_eq!(candidates(&steps([0; 200])).len(), STEPS_MAX);
     }

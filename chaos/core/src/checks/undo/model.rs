@@ -48,27 +48,46 @@ pub fn mismatches(writes: &[Write], undone: &Undone) -> Vec<String> {
     found
 }
 
-/// The objects in which a right write changed a field after a wrong one. A plan may leave that out for an object that it restores.
+/// The objects in which a right write has left a field at another value than an undo would give it. A plan may leave that out for an
+/// object that it restores.
 pub(super) fn conflicts(writes: &[Write]) -> BTreeSet<&str> {
-    let mut wrong_fields = BTreeSet::new();
-    let mut found = BTreeSet::new();
+    let mut objects: BTreeMap<&str, Fields> = BTreeMap::new();
+    let mut before_mistake = BTreeMap::new();
+    let mut conflicting = BTreeSet::new();
 
     for write in writes {
-        match &write.effect {
+        let edits = match &write.effect {
             Effect::Delete if write.is_wrong => return BTreeSet::new(),
-            Effect::Update(edits) => {
-                for path in edits.keys() {
-                    if write.is_wrong {
-                        wrong_fields.insert((&write.object, path));
-                    } else if wrong_fields.contains(&(&write.object, path)) {
-                        found.insert(write.object.as_str());
-                    }
-                }
+            Effect::Delete => continue,
+            Effect::Create(object) => {
+                objects.insert(&write.object, fields(object));
+                continue;
             }
-            Effect::Create(_) | Effect::Delete => {}
+            Effect::Update(edits) => edits,
+        };
+
+        let object = objects.entry(&write.object).or_default();
+        for (path, value) in edits {
+            let field = (write.object.as_str(), path);
+            let after = value.as_deref().map(Value::from);
+            let before = match after.clone() {
+                Some(after) => object.insert(path.clone(), after),
+                None => object.remove(path),
+            };
+
+            if write.is_wrong {
+                // Wrong writes that cancel each other out leave nothing to undo.
+                if *before_mistake.entry(field).or_insert(before) == after {
+                    before_mistake.remove(&field);
+                }
+            } else if before_mistake.get(&field).is_some_and(|wanted| *wanted != after) {
+                conflicting.insert(field);
+            } else {
+                conflicting.remove(&field);
+            }
         }
     }
-    found
+    conflicting.into_iter().map(|(object, _)| object).collect()
 }
 
 fn replay(writes: &[Write], deletes_created: bool) -> BTreeMap<&str, Fields> {
