@@ -26,7 +26,7 @@ impl Cluster {
     async fn start() -> Self {
         let world = World::new();
         let tokens = world.pki("tokens.csv");
-        std::fs::write(&tokens, format!("controller,{NAMESPACE_CONTROLLER},1\n")).unwrap();
+        std::fs::write(&tokens, format!("controller,{NAMESPACE_CONTROLLER},1\n")).expect("a file");
         let journal = format!("--journal-dir={}", world.pki("journal").display());
         let url = world.server_with(&[&journal, &format!("--token-auth-file={}", tokens.display())]).await;
 
@@ -90,7 +90,7 @@ fn secret(password: &str) -> Value {
 async fn changes(api: &Api, query: &str) -> ChangeList {
     let (code, list) = api.get(&format!("{CHANGES_PATH}?{query}")).await;
     assert_eq!(code, StatusCode::OK, "{list}");
-    serde_json::from_value(list).unwrap()
+    serde_json::from_value(list).expect("a list of changes")
 }
 
 async fn sentences(api: &Api, query: &str) -> Vec<String> {
