@@ -331,7 +331,7 @@ impl<'a> Case<'a> {
         }
     }
 
-    /// Whether nobody else has edited a created object, or put anything into it.
+    /// Whether nobody else has edited a created object, or created or edited anything in it.
     fn may_delete(&mut self, created: Live<'_>) -> bool {
         let history = self.history;
         let is_foreign = |change: &Change| {

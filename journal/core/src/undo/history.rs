@@ -93,7 +93,7 @@ pub struct History {
     pub is_custom: bool,
     /// Oldest first.
     pub changes: Vec<Change>,
-    /// For a Namespace or a CRD whose creation is selected: a creation inside it that is not.
+    /// For a Namespace or a CRD whose creation is selected: a creation or an edit inside it that is not.
     pub later_content: Option<Entry>,
 }
 

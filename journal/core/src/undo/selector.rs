@@ -81,7 +81,9 @@ impl Selector {
         if is_named && is_automatic && !self.is_explicit() {
             self.ignored.control_plane += 1;
         }
-        if entry.action == Action::Create && !is_named && !is_automatic && !is_pod {
+        // An undo's own deletions are updates too, while they wait for finalizers.
+        let is_edit = entry.action == Action::Update && !may_delete(entry) && undo_of(entry).is_none();
+        if (entry.action == Action::Create || is_edit) && !is_named && !is_automatic && !is_pod {
             self.note_content(entry, object);
         }
 

@@ -265,6 +265,18 @@ fn a_creation_is_deleted_only_when_asked_and_not_with_the_objects_of_others() {
 }
 
 #[test]
+fn a_created_namespace_does_not_take_a_later_edit_with_it() {
+    let mut cluster = Cluster::default();
+    let selection = Selection { user: Some("bob".into()), ..cluster.selection_from_now() };
+    cluster.create("bob", SHOP, json!({}));
+    cluster.create("bob", MAP, json!({}));
+    cluster.set("alice", MAP, "data a", "1");
+
+    let plan = cluster.undo(&selection, DELETE_CREATED);
+    assert_eq!((plan.steps.len(), plan.conflicts.len()), (0, 2));
+}
+
+#[test]
 fn an_object_that_was_created_and_deleted_within_the_selection_returns() {
     let everything = Cluster::default().selection_from_now();
     let mut cluster = shop("local.xebec.io");
