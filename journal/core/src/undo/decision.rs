@@ -349,7 +349,8 @@ impl<'a> Case<'a> {
         let history = self.history;
         let is_wanted =
             |change: &&Change| change.effect == Effect::Edited && change.is_undone() && self.is_ours(change.uid());
-        history.changes.iter().filter(is_wanted).map(|change| (&change.before, &change.after)).collect()
+        let edits = history.changes.iter().filter(is_wanted).map(|change| (&change.before, &change.after));
+        edits.filter(|(before, _)| !kinds::is_unfinished(&history.object, before)).collect()
     }
 
     /// Whether another client was the last to change a field. Its value may be the selected edit's all the same.

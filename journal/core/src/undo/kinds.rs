@@ -14,6 +14,7 @@ use xebec_api::typed::{network_policy, volume::CLAIM_GONE_SINCE};
 pub(super) const CRD_GROUP: &str = "apiextensions.k8s.io";
 const TOKEN: &str = "kubernetes.io/service-account-token";
 const BOOTSTRAP_TOKEN: &str = "bootstrap.kubernetes.io/token";
+const HELM_RELEASE: &str = "helm.sh/release.v1";
 /// Finalizers that only delay a deletion, or whose effect is reported otherwise.
 const HARMLESS_FINALIZERS: [&str; 12] = [
     "orphan",
@@ -51,6 +52,12 @@ pub(super) fn is_derived(object: &ObjectRef, value: &Value) -> bool {
 
 fn is_secret_of_type(object: &ObjectRef, value: &Value, wanted: &str) -> bool {
     object.is("", "secrets") && value["type"] == wanted
+}
+
+/// Whether its creation takes another write. Helm upgrades no release that is pending, so none returns to that state.
+pub(super) fn is_unfinished(object: &ObjectRef, value: &Value) -> bool {
+    is_secret_of_type(object, value, HELM_RELEASE)
+        && meta::label(value, "status").is_some_and(|status| status.starts_with("pending-"))
 }
 
 /// Whether tokens are valid for as long as an object with its UID exists.

@@ -213,6 +213,22 @@ fn a_release_that_helm_edited_and_then_deleted_returns_as_it_was_and_shows_no_va
 }
 
 #[test]
+fn a_release_that_was_installed_within_the_selection_does_not_return_as_pending() {
+    const RELEASE: &str = "secrets/shop/release";
+    let mut cluster = shop("local.xebec.io");
+    let selection = cluster.selection_from_now();
+    let metadata = json!({"labels": {"status": "pending-install"}});
+    cluster.create("bob", RELEASE, json!({"metadata": metadata, "type": "helm.sh/release.v1"}));
+    for status in ["deployed", "uninstalling"] {
+        cluster.set("bob", RELEASE, "metadata labels status", status);
+    }
+    cluster.remove("bob", RELEASE);
+
+    cluster.undo(&selection, PLAIN);
+    assert_eq!(cluster.get(RELEASE)["metadata"]["labels"]["status"], "deployed");
+}
+
+#[test]
 fn a_foreground_deletion_is_cancelled_and_its_repetition_is_named_and_not_fought() {
     let mut cluster = shop("local.xebec.io");
     let selection = cluster.selection_from_now();
