@@ -1,7 +1,7 @@
 //! Changes in words, for the commands and the dashboard. Names and values are users' text, which the caller escapes for its
 //! medium. No text here is meant to have a line break.
 
-use crate::documents::{Change, Consequence, FieldDifference, FieldValue};
+use crate::documents::{Cause, Change, Consequence, FieldDifference, FieldValue};
 use crate::{Action, Author, HIDDEN, ObjectRef};
 use serde_json::Value;
 
@@ -17,7 +17,7 @@ const LINE_PAIRS_MAX: usize = 1 << 20;
 pub fn sentence(change: &Change) -> String {
     let mut text = clause(change.author.as_ref(), change.action, &change.object);
     if let Some(cause) = &change.caused_by {
-        text += &format!(", because {}", clause(cause.author.as_ref(), cause.action, &cause.object));
+        text += &format!(", because {}", cause_text(cause));
     }
 
     let is_undo = change.author.as_ref().is_some_and(|author| !author.undo.is_empty());
@@ -34,18 +34,28 @@ pub fn sentence(change: &Change) -> String {
     text
 }
 
+/// `alice deleted the namespace shop`.
+pub fn cause_text(cause: &Cause) -> String {
+    clause(cause.author.as_ref(), cause.action, &cause.object)
+}
+
 fn clause(author: Option<&Author>, action: Action, object: &ObjectRef) -> String {
+    format!("{} {} {}", user_text(author), verb(author, action), object_text(object))
+}
+
+/// What an author did: as [`past_tense`], or `restored`, `scaled` or `evicted`.
+pub fn verb(author: Option<&Author>, action: Action) -> &'static str {
     let is_undo = author.is_some_and(|author| !author.undo.is_empty());
-    let verb = match action {
+    match action {
         Action::Create | Action::Update if is_undo => "restored",
         Action::Update if author.is_some_and(|author| author.subresource == "scale") => "scaled",
         Action::Delete if author.is_some_and(|author| author.subresource == "eviction") => "evicted",
         _ => past_tense(action),
-    };
-    format!("{} {verb} {}", user_text(author), object_text(object))
+    }
 }
 
-fn past_tense(action: Action) -> &'static str {
+/// `created`, `changed`, `deleted` or `purged the history of`.
+pub fn past_tense(action: Action) -> &'static str {
     match action {
         Action::Create => "created",
         Action::Update => "changed",

@@ -5,6 +5,7 @@ use maud::{Markup, html};
 use xebec_journal_core::{
     Action, Author, Gap, GapCause,
     documents::{Change, FieldDifference},
+    text::{cause_text, past_tense, verb},
 };
 
 use crate::{
@@ -120,7 +121,9 @@ impl<'a> Rows<'a> {
         html! {
             @if let Some(author) = &change.author { (client(author)) } @else { "The author was not recorded, and the time is an estimate" }
             " · " a href=(self.url(change.id)) { "change " (change.id) }
-            @if let Some(cause) = change.cause { ", because of " a href=(self.url(cause)) { "change " (cause) } }
+            @if let (Some(id), Some(cause)) = (change.cause, &change.caused_by) {
+                ", because " a href=(self.url(id)) { (cause_text(cause)) }
+            }
         }
     }
 
@@ -155,10 +158,10 @@ impl<'a> Rows<'a> {
         let objects: usize = change.consequences.iter().map(|consequence| consequence.objects).sum();
         html! {
             @if objects > 0 { details {
-                summary { "and with it " (counted(objects, "object")) }
+                summary { "and with it " @if change.may_have_more_consequences { "at least " } (counted(objects, "object")) }
                 ul.consequences {
                     @for consequence in &change.consequences {
-                        li { span.chip { (consequence.resource) ": " (number(consequence.objects)) " " (verb(consequence.action)) } " " }
+                        li { span.chip { (consequence.resource) ": " (number(consequence.objects)) " " (past_tense(consequence.action)) } " " }
                     }
                     li { a href=(self.url(change.id)) { "List them" } }
                 }
@@ -167,20 +170,11 @@ impl<'a> Rows<'a> {
     }
 }
 
-fn verb(action: Action) -> &'static str {
-    match action {
-        Action::Create => "created",
-        Action::Update => "changed",
-        Action::Delete => "deleted",
-        Action::Purge => "purged the history of",
-    }
-}
-
 fn sentence(change: &Change) -> Markup {
     let object = &change.object;
     let page = ObjectRef::new(&object.qualified_resource(), &object.namespace, &object.name);
     let user = change.author.as_ref().map_or("Someone", |author| author.user.as_str());
-    html! { strong { (user) } " " (verb(change.action)) " " a href=(page) { (object) } }
+    html! { strong { (user) } " " (verb(change.author.as_ref(), change.action)) " " a href=(page) { (object) } }
 }
 
 /// The client is the first word of its `User-Agent`.
