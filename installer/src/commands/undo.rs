@@ -196,6 +196,12 @@ fn add(total: &mut UndoResult, next: UndoResult) {
     }
 }
 
+/// Whether a later change stays, or an object does not return.
+fn leaves_something(plan: &UndoPlan) -> bool {
+    plan.conflicts.iter().any(|conflict| !conflict.is_overwritten)
+        || plan.losses.iter().any(|loss| plan.steps.iter().all(|step| step.object != loss.object))
+}
+
 fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
@@ -358,7 +364,8 @@ impl Report {
 
         let is_complete = result.failures.is_empty() && result.remaining == 0 && repetitions.is_empty();
         if is_complete {
-            self.screen.line(Style::Bold, "Undone. Pods are left to their controllers.");
+            let but = if leaves_something(last) { ", but for the conflicts and losses above" } else { "" };
+            self.screen.line(Style::Bold, &format!("Undone{but}. Pods are left to their controllers."));
         }
         if let Some(change) = result.change {
             let revives = |action| matches!(action, StepAction::Restore | StepAction::CancelDeletion);
@@ -427,6 +434,14 @@ mod tests {
 
         report.nothing_to_undo(&UndoPlan::default());
         assert!(report.screen.take().contains("has no change"));
+    }
+
+    #[test]
+    fn an_object_that_stays_deleted_is_not_called_undone() {
+        let last = plan(json!({"losses": [{"object": secret(), "reason": "nameInUse"}]}));
+        let mut report = report();
+        report.result(&last, &last, &UndoResult::default()).unwrap();
+        assert!(report.screen.take().contains("Undone, but for"));
     }
 
     #[test]
