@@ -199,8 +199,9 @@ pub(super) async fn in_turn<T: Send + 'static>(
 }
 
 /// The folder beside the archives that holds the journal of the cluster with this fingerprint. No release takes it for an archive.
+/// It is hidden, for the scripts that take the newest entry of `ls` as the newest archive, or count its lines.
 pub(super) fn journal_folder(fingerprint: &str) -> String {
-    format!("journal-{}", fingerprint.get(..CLUSTER_DIGITS).unwrap_or(fingerprint))
+    format!(".journal-{}", fingerprint.get(..CLUSTER_DIGITS).unwrap_or(fingerprint))
 }
 
 /// A missing directory has none.
