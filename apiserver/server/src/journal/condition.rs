@@ -9,7 +9,7 @@ use xebec_journal_core::documents::JournalState;
 use xebec_journal_core::{Gap, GapCause};
 use xebec_metrics::{Counter, Gauge};
 
-/// The self-check names a failure that has lasted so long. A shorter one may be the store's failover, and loses nothing.
+/// The self-check names a failure that has lasted so long. A shorter one loses nothing.
 const FAILING_MIN: Duration = Duration::from_secs(15);
 /// Gaps in the self-check: the newest.
 const CHECKED_GAPS_MAX: usize = 20;
@@ -44,13 +44,19 @@ pub(super) struct Condition {
     pub retention: Duration,
     pub bytes: u64,
     pub bytes_max: u64,
-    /// Since when an operation fails, and its last error.
-    pub failures: BTreeMap<Operation, (Instant, String)>,
+    pub failures: BTreeMap<Operation, Failure>,
+}
+
+/// Since when an operation fails, and its last error.
+pub(super) struct Failure {
+    since: Instant,
+    error: String,
+    is_of_store: bool,
 }
 
 impl Condition {
-    fn error(&self, lasting: Duration) -> Option<String> {
-        self.failures.values().find(|(since, _)| since.elapsed() >= lasting).map(|(_, error)| error.clone())
+    fn error(&self, counts: impl Fn(&Failure) -> bool) -> Option<String> {
+        self.failures.values().find(|failure| counts(failure)).map(|failure| failure.error.clone())
     }
 }
 
@@ -62,9 +68,11 @@ impl Journal {
     /// Takes note of an operation's result. Only the beginning and the end of a failure are logged.
     pub(super) fn note(&self, operation: Operation, error: Option<&RecordError>) {
         let mut condition = self.condition.lock();
-        let since = condition.failures.remove(&operation).map(|(since, _)| since);
+        let since = condition.failures.remove(&operation).map(|failure| failure.since);
         if let Some(error) = error {
-            condition.failures.insert(operation, (since.unwrap_or_else(Instant::now), error.to_string()));
+            let is_of_store = matches!(error, RecordError::Store(_));
+            let failure = Failure { since: since.unwrap_or_else(Instant::now), error: error.to_string(), is_of_store };
+            condition.failures.insert(operation, failure);
             count_failure(operation.name());
         }
         drop(condition);
@@ -87,7 +95,7 @@ impl Journal {
             bytes: condition.bytes,
             bytes_max: condition.bytes_max,
             retention_seconds: condition.retention.as_secs(),
-            error: condition.error(Duration::ZERO),
+            error: condition.error(|_| true),
         }
     }
 
@@ -99,7 +107,9 @@ impl Journal {
         };
         let gaps: Vec<_> = self.state().coverage.gaps.iter().rev().take(CHECKED_GAPS_MAX).map(described).collect();
 
-        let error = self.condition.lock().error(FAILING_MIN);
+        // A store that does not respond has its own finding, and this one's advice is about the journal's disk.
+        let error =
+            self.condition.lock().error(|failure| !failure.is_of_store && failure.since.elapsed() >= FAILING_MIN);
         json!({"error": error, "gaps": gaps})
     }
 
