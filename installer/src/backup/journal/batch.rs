@@ -32,6 +32,8 @@ pub struct Batch {
     pub until: Timestamp,
     /// If it has changed since the master's previous batch.
     pub shared: Option<SharedState>,
+    /// [`StoreView::shared_changed`](super::StoreView::shared_changed) behind the last revision; `None` if that is unknown.
+    pub shared_changed: Option<i64>,
     /// In order, without those that have no change.
     #[serde(skip)]
     pub blocks: Vec<Block>,

@@ -1,6 +1,8 @@
 //! Folds changes into a snapshot: each changed key keeps only its last version.
 //!
 //! Memory holds a few numbers for each such key, and one block. The blocks wait in a file, compressed, until the snapshot is written.
+//!
+//! A cluster that went back to disk images uses revisions again. So each change must follow the version that its key has here.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -9,7 +11,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
+use xebec_installer_core::plan::Refusal;
 use xebec_journal_core::{Action, Block, BlockHeader, Entry, Record};
 use xebec_store_core::{KeyValue, LeaseId, Revision};
 use xebec_store_snapshot::{
@@ -27,10 +30,12 @@ struct Outcome {
     /// Since its creation, or else since the snapshot.
     writes: i64,
     is_in_snapshot: bool,
+    /// The revision of the value that its first change has replaced; 0 if that is unknown.
+    replaced: i64,
 }
 
-/// The creation revision and the version that changed keys have in the snapshot.
-type Archived<'a> = HashMap<&'a str, (Revision, i64)>;
+/// The creation revision, the version and the last revision that changed keys have in the snapshot.
+type Archived<'a> = HashMap<&'a str, (Revision, i64, Revision)>;
 
 pub struct Fold {
     snapshot: PathBuf,
@@ -44,6 +49,13 @@ pub struct Fold {
 
 fn spool_path(snapshot: &Path) -> PathBuf {
     snapshot.with_added_extension("blocks")
+}
+
+fn two_histories(key: &str) -> Refusal {
+    Refusal::new(
+        format!("the backup has two histories of {key}, as after the masters went back to disk images"),
+        "move the other history's files out of the journal's folder, choose a time before they part, or restore without --at",
+    )
 }
 
 impl Fold {
@@ -62,20 +74,31 @@ impl Fold {
         self.blocks += 1;
 
         for entry in entries.into_iter().filter(|entry| entry.action != Action::Purge) {
-            self.apply(entry);
+            self.apply(entry)?;
         }
         Ok(())
     }
 
-    fn apply(&mut self, Entry { key, revision, action, is_purged, .. }: Entry) {
+    fn apply(&mut self, Entry { key, revision, action, previous_revision, is_purged, .. }: Entry) -> Result<()> {
         self.changes += 1;
         if is_purged && action != Action::Delete {
             self.purged.insert(key);
-            return;
+            return Ok(());
         }
-        self.purged.remove(&key);
 
-        let first = Outcome { written: None, created: None, writes: 0, is_in_snapshot: action != Action::Create };
+        // Neither a purged write nor a Lease's renewal was applied.
+        let has_all_writes = !self.purged.remove(&key) && !key.contains("/leases/");
+        let replaced = if has_all_writes { previous_revision } else { 0 };
+        if let Some(known) = self.outcomes.get(&key).filter(|_| has_all_writes) {
+            let follows = match action {
+                Action::Create => known.written.is_none(),
+                _ => replaced == 0 || known.written == Some(replaced),
+            };
+            ensure!(follows, two_histories(&key));
+        }
+
+        let is_in_snapshot = action != Action::Create;
+        let first = Outcome { written: None, created: None, writes: 0, is_in_snapshot, replaced };
         let before = self.outcomes.remove(&key).unwrap_or(first);
         let outcome = match action {
             Action::Create => Outcome { written: Some(revision), created: Some(revision), writes: 1, ..before },
@@ -87,11 +110,14 @@ impl Fold {
         if outcome.written.is_some() || outcome.is_in_snapshot {
             self.outcomes.insert(key, outcome);
         }
+        Ok(())
     }
 
     /// Replaces the snapshot by one at `revision`, without the keys that `is_dropped` accepts.
     pub fn write(&self, revision: i64, is_dropped: impl Fn(&str) -> bool) -> Result<()> {
         let database = Database::open(&self.snapshot)?;
+        self.require_continuation(&database)?;
+
         let mut contents = contents_of(&database)?;
         // The versions in between are left out.
         contents.compacted = contents.compacted.max(Revision(revision));
@@ -104,6 +130,16 @@ impl Fold {
 
         fs::rename(partial, &self.snapshot)?;
         files::remove_file(&spool_path(&self.snapshot))
+    }
+
+    /// Requires that each key's first change has replaced the snapshot's version.
+    fn require_continuation(&self, database: &Database) -> Result<()> {
+        let archived = self.visit_unchanged(database, &|_: &str| true, &mut |_| Ok(()))?;
+        for (key, outcome) in self.outcomes.iter().filter(|(_, outcome)| outcome.replaced > 0) {
+            let found = archived.get(key.as_str()).map(|(_, _, last)| last.0);
+            ensure!(found == Some(outcome.replaced), two_histories(key));
+        }
+        Ok(())
     }
 
     fn visit_unchanged(
@@ -119,7 +155,7 @@ impl Fold {
             {
                 if let Some((key, _)) = self.outcomes.get_key_value(key) {
                     if !version.key.is_tombstone {
-                        archived.insert(key.as_str(), (pair.create_revision, pair.version));
+                        archived.insert(key.as_str(), (pair.create_revision, pair.version, pair.mod_revision));
                     }
                     return Ok(());
                 }
@@ -161,7 +197,9 @@ impl Fold {
         let mod_revision = Revision(entry.revision);
         let (create_revision, earlier_writes) = match outcome.created {
             Some(created) => (Revision(created), 0),
-            None => archived.get(entry.key.as_str()).copied().unwrap_or((mod_revision, 0)),
+            None => {
+                archived.get(entry.key.as_str()).map_or((mod_revision, 0), |&(created, version, _)| (created, version))
+            }
         };
 
         Some(KeyValue {

@@ -3,7 +3,7 @@
 //! The state at a time is that before the first change that is later. It is known only if files have every revision from the
 //! archive's up to that change. A file that cannot be opened is replaced by another master's, if there is one.
 
-use std::{path::Path, time::Duration};
+use std::{collections::HashSet, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use jiff::{SignedDuration, Timestamp, tz::TimeZone};
@@ -30,6 +30,8 @@ use crate::{
 const LISTINGS_MAX: usize = 5;
 /// Time for which a restore without `--at` looks for later changes.
 const HINT_TIMEOUT: Duration = Duration::from_secs(10);
+/// By this much a change may be earlier than one before it, while the masters' clocks agree: it is stamped before its commit.
+const DISORDER_MAX: SignedDuration = SignedDuration::from_secs(2);
 
 /// The value of `--at`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,11 +83,17 @@ struct Walk {
     until: Timestamp,
     /// Whether a change that is later than the target was found. A file's own time may be late, and counts only at the chain's end.
     is_done: bool,
+    /// The earliest time that a change may have which is left out, as far as the last file shows.
+    left_out: Timestamp,
     /// The revision of the last change that was folded, or else the archive's.
     last_change: i64,
     /// The shared state in force, if it is later than the archive's, and those that may still come into force.
     shared: Option<SharedState>,
     later_shared: Vec<SharedState>,
+    /// The last revision and the [`Batch::shared_changed`] of each file that has one.
+    shared_changes: Vec<(i64, i64)>,
+    /// The files beside the chain that were read for their shared state.
+    consulted: HashSet<String>,
     archive_revision: i64,
 }
 
@@ -125,14 +133,21 @@ impl Replay<'_> {
             revision,
             until: store.saved,
             is_done: false,
+            left_out: Timestamp::MAX,
             last_change: revision,
             shared: None,
             later_shared: Vec::new(),
+            shared_changes: Vec::new(),
+            consulted: HashSet::new(),
             archive_revision: revision,
         };
         let obstacle = self.follow(&mut walk, store.id, &contents.keys.sealing_key).await?;
         let (time, mut warnings) = walk.conclude(obstacle)?;
         warnings.extend(restore_losses::of_purged(&walk.fold.purged));
+        warnings.extend(walk.doubt_of_shared());
+        if target == Target::Latest {
+            warnings.extend(self.later_store(store.id, time).await);
+        }
 
         let mut taken = vec![format!("{} changes", walk.fold.changes)];
         if let Some(shared) = &walk.shared {
@@ -149,6 +164,22 @@ impl Replay<'_> {
 
         let summary = format!("the journal takes it to {time:.3}, with {}", taken.join(", "));
         Ok(Replayed { time, summary, warnings })
+    }
+
+    /// A warning if the cluster has gone on after `time` with another store, as it does after a restore.
+    async fn later_store(&self, store_id: u64, time: Timestamp) -> Option<String> {
+        let names = match self.place.list(None).await {
+            Ok(names) => names,
+            Err(error) => return Some(format!("failed to look for a later store's journal: {}", one_line(&error))),
+        };
+
+        let until = names.iter().filter(|name| name.store_id != store_id).map(|name| name.until).max()?;
+        (until > time).then(|| {
+            format!(
+                "the cluster was restored after this backup, and its new store's journal goes on until {until:.0}; \
+                 for that, restore an archive that was taken since"
+            )
+        })
     }
 
     /// The store's files that reach `revision`.
@@ -191,7 +222,12 @@ impl Replay<'_> {
 
             match Batch::unpack(&name, content, sealing_key, self.identity).await {
                 Ok(batch) => {
+                    let may_lack_shared = batch.shared_changed.is_none_or(|changed| changed >= next);
                     walk.take(batch)?;
+                    if may_lack_shared {
+                        let is_beside = |other: &&Name| **other != name && other.last_revision >= next;
+                        self.consult(walk, names.iter().filter(is_beside).collect(), sealing_key).await?;
+                    }
                     previous = name.to_string();
                     faults.retain(|(faulty, _): &(Name, String)| faulty.last_revision > walk.revision);
                 }
@@ -202,6 +238,26 @@ impl Replay<'_> {
             }
         }
         Ok(None)
+    }
+
+    /// Takes the shared states of those of `names` that begin within the walk or right behind it. A master misses one while it is
+    /// down, and copies one late if its store does not respond.
+    async fn consult(&self, walk: &mut Walk, names: Vec<&Name>, sealing_key: &str) -> Result<()> {
+        for name in names {
+            if name.first_revision > walk.revision + 1 || !walk.consulted.insert(name.to_string()) {
+                continue;
+            }
+
+            let read = self.place.get(name).await;
+            let content = read.with_context(|| format!("failed to read {name}; try again, or move it away"))?;
+            // The chain does not need the file, and the walk warns of a state that it lacks.
+            if let Some(content) = content
+                && let Ok(batch) = Batch::unpack(name, content, sealing_key, self.identity).await
+            {
+                walk.take_shared(batch);
+            }
+        }
+        Ok(())
     }
 }
 
@@ -224,29 +280,33 @@ impl Walk {
         for block in &batch.blocks {
             let mut entries = block.entries()?;
             entries.retain(|entry| entry.revision > self.revision);
-            if let Some(later) = entries.iter().position(|entry| !self.target.includes(entry.time)) {
-                last_revision = entries[later].revision - 1;
-                entries.retain(|entry| entry.revision <= last_revision);
+            if let Some(later) = entries.iter().find(|entry| !self.target.includes(entry.time)) {
+                last_revision = last_revision.min(later.revision - 1);
                 self.is_done = true;
             }
 
+            let left_out = entries.iter().filter(|entry| entry.revision > last_revision).map(|entry| entry.time);
+            self.left_out = left_out.fold(self.left_out, Timestamp::min);
+            entries.retain(|entry| entry.revision <= last_revision);
+
             self.last_change = entries.last().map_or(self.last_change, |entry| entry.revision);
             self.fold.add(block, entries)?;
-            if self.is_done {
-                break;
-            }
         }
 
+        if self.is_done {
+            self.left_out = self.left_out.min(batch.until);
+        }
         self.revision = last_revision;
         self.until = self.until.max(batch.until);
-        self.take_shared(batch.shared);
+        self.take_shared(batch);
         Ok(())
     }
 
     /// A shared state is in force if a later change is, or if it was seen by the target's time.
-    fn take_shared(&mut self, added: Option<SharedState>) {
+    fn take_shared(&mut self, batch: Batch) {
+        self.shared_changes.extend(batch.shared_changed.map(|changed| (batch.last_revision, changed)));
         let mut waiting = std::mem::take(&mut self.later_shared);
-        waiting.extend(added);
+        waiting.extend(batch.shared);
 
         for shared in waiting {
             let current = self.shared.as_ref().map_or(self.archive_revision, |current| current.revision);
@@ -260,10 +320,31 @@ impl Walk {
         }
     }
 
-    /// The time that was reached, with a warning if `latest` is not the journal's end.
+    /// A warning if the shared state has changed after the one in force, and no file shows that this was behind the walk's end.
+    fn doubt_of_shared(&self) -> Option<String> {
+        let current = self.shared.as_ref().map_or(self.archive_revision, |current| current.revision);
+        let has_changed = self.shared_changes.iter().any(|&(_, changed)| changed > current);
+        let is_proven = current >= self.revision
+            || self.shared_changes.iter().any(|&(last, changed)| last >= self.revision && changed <= current);
+
+        (has_changed && !is_proven).then(|| {
+            "the keys, the shared configuration or the manifests changed at about that time, and may be restored as they \
+             were earlier; check them"
+                .to_owned()
+        })
+    }
+
+    /// The time that was reached, with a warning if that is not the target, or `latest` is not the journal's end.
     fn conclude(&self, obstacle: Option<String>) -> Result<(Timestamp, Vec<String>), Refusal> {
-        let until = self.until;
+        let Self { until, left_out, .. } = *self;
         match (self.target, obstacle) {
+            (Target::Time(time), _) if time.duration_since(left_out) > DISORDER_MAX => {
+                let warning = format!(
+                    "a change that is stamped later than {time:.3} was made by {left_out:.3}, so the journal stops there: \
+                     the masters' clocks differed, or a write was slow; a later time goes further"
+                );
+                Ok((left_out, vec![warning]))
+            }
             (Target::Time(time), _) if self.is_done || time <= until => Ok((time, Vec::new())),
             (Target::Time(_), Some(obstacle)) => Err(Refusal::new(
                 format!("the journal stops at {until:.3}: {obstacle}"),

@@ -47,6 +47,8 @@ pub struct StoreView {
     /// The revision of the last write with an author: any through an API server, but for Events and Lease renewals.
     pub attributed: i64,
     pub time: Timestamp,
+    /// The revision of the shared state's last change.
+    pub shared_changed: i64,
     pub shared: Option<SharedState>,
 }
 
@@ -57,13 +59,15 @@ impl StoreView {
         let deadline = Deadline::after(LIST_TIMEOUT);
         let (revision, keys) = deadline.limit(store.keys_serializable(RECORDS_PREFIX)).await?;
         let attribution = deadline.limit(store.get_serializable(&machine.registry_key(ATTRIBUTION_KEY))).await?;
-        let view = Self { revision, attributed: attribution.map_or(0, |found| found.mod_revision), time, shared: None };
+        let attributed = attribution.map_or(0, |found| found.mod_revision);
 
         // A document's parts are written before its head, which makes them count.
         let changes = keys.iter().filter(|(key, _)| is_head(key)).map(|(_, changed)| *changed);
-        let Some(changed) = changes.max().filter(|changed| revisions.contains(changed)) else {
+        let changed = changes.max().unwrap_or(0);
+        let view = Self { revision, attributed, time, shared_changed: changed, shared: None };
+        if !revisions.contains(&changed) {
             return Ok(view);
-        };
+        }
 
         let mut values = BTreeMap::new();
         for key in keys.into_keys().filter(|key| is_shared(key)) {

@@ -134,6 +134,10 @@ impl<'a> Shipper<'a> {
             first_revision: cursor.shipped + 1,
             last_revision: cursor.seen,
             until: cursor.until,
+            shared_changed: store
+                .as_ref()
+                .filter(|store| store.revision >= cursor.seen)
+                .map(|store| store.shared_changed),
             shared: store.and_then(|store| store.shared),
             blocks: news.blocks,
         };
@@ -194,6 +198,7 @@ impl<'a> Shipper<'a> {
             Some((run, parts)) => {
                 run.last_revision = batch.last_revision;
                 run.until = batch.until;
+                run.shared_changed = batch.shared_changed;
                 run.blocks.extend(batch.blocks);
                 *parts += 1;
             }

@@ -249,7 +249,7 @@ async fn an_idle_cluster_writes_no_file_and_its_recovery_point_moves_on() {
         (4, 2, 40, 10, "a journal that has stalled"),
         (3, 2, 50, 50, "no write at all"),
     ] {
-        let view = Some(StoreView { revision, attributed, time: at(second), shared: None });
+        let view = Some(StoreView { revision, attributed, time: at(second), shared_changed: 0, shared: None });
         shipper.round(base(1), async move |_| view).await.unwrap();
         assert_eq!(shipper.until(), Some(at(until)), "{case}");
     }
@@ -414,7 +414,7 @@ async fn a_restore_has_the_keys_of_its_moment() {
     store.put("d");
     let values = [(KEYRING_KEY.to_owned(), STANDARD.encode(&sealed))].into();
     let shared = Some(SharedState { revision: 5, seen: at(6), values });
-    let view = Some(StoreView { revision: 6, attributed: 6, time: at(6), shared });
+    let view = Some(StoreView { revision: 6, attributed: 6, time: at(6), shared_changed: 5, shared });
     master.shipper(&master.directory).round(base(1), async move |_| view).await.unwrap();
 
     for (moment, expected, stored) in [(4, &master.keys.shared, None), (6, &rotated, Some(sealed))] {
@@ -424,6 +424,84 @@ async fn a_restore_has_the_keys_of_its_moment() {
         assert_eq!(contents.keys.shared.keyring.encryption_config(), expected.keyring.encryption_config());
         assert_eq!(snapshot::get(&master.snapshot(), KEYRING_KEY).unwrap(), stored);
         assert_eq!(master.restored(), store.states[&moment]);
+    }
+}
+
+/// The store at `revision`, with a keyring that was written at `changed`.
+fn view_with_keyring(master: &Master, revision: i64, changed: i64) -> Option<StoreView> {
+    let values = [(KEYRING_KEY.to_owned(), STANDARD.encode(master.keys.seal(&master.keys.shared).unwrap()))].into();
+    let shared = Some(SharedState { revision: changed, seen: at(revision), values });
+    Some(StoreView { revision, attributed: revision, time: at(revision), shared_changed: changed, shared })
+}
+
+#[tokio::test]
+async fn a_shared_state_that_the_chain_lacks_is_taken_from_another_file_or_named() {
+    let master = Master::new();
+    let mut store = Store::new(&master);
+    // Both begin at the archive. The second is down while the keyring is written at the revisions 2 and 5.
+    let [mut running, mut returning] = [(); 2].map(|()| master.shipper(&master.directory));
+    for (shipper, changed) in [(&mut running, 2), (&mut returning, 5)] {
+        store.commit(&[]);
+        store.put("a");
+        store.put("b");
+        let view = view_with_keyring(&master, store.revision, changed);
+        shipper.round(base(1), async move |_| view).await.unwrap();
+    }
+    assert_eq!(master.ranges().await, [(2, 4), (2, 7)]);
+
+    let replayed = master.restore(&store, 1, Target::Time(at(3))).await.unwrap();
+    assert!(replayed.warnings.is_empty(), "{replayed:?}");
+    assert!(snapshot::get(&master.snapshot(), KEYRING_KEY).unwrap().is_some());
+
+    fs::remove_file(master.path(&master.files().await[0])).unwrap();
+    let replayed = master.restore(&store, 1, Target::Time(at(3))).await.unwrap();
+    assert!(replayed.warnings[0].contains("may be restored as they were earlier"), "{replayed:?}");
+}
+
+#[tokio::test]
+async fn a_change_of_another_history_is_refused() {
+    // Revision 3 writes the object. An archive of that revision has it, and one of revision 1 gets it from the journal.
+    for (archived, previous_revision, is_refused) in [(1, 3, false), (3, 3, false), (1, 2, true), (3, 2, true)] {
+        let master = Master::new();
+        let mut store = Store::new(&master);
+        store.commit(&[]);
+        store.put("a");
+        store.commit(&[("a", true)]);
+        store.unrecorded[0].entry.previous_revision = previous_revision;
+        store.record();
+        master.shipper(&master.directory).round(base(1), no_store).await.unwrap();
+
+        let replayed = master.restore(&store, archived, Target::Latest).await;
+        let names_it = replayed.err().map(|error| error.to_string().contains(&format!("two histories of {PREFIX}a")));
+        assert_eq!(names_it, is_refused.then_some(true), "from {archived}, after {previous_revision}");
+    }
+}
+
+#[tokio::test]
+async fn a_clock_that_was_ahead_is_named_with_the_time_that_is_reached() {
+    let master = Master::new();
+    let mut store = Store::new(&master);
+    store.put("a");
+    store.commit(&[("ahead", true)]);
+    store.unrecorded[0].entry.time = at(100);
+    store.put("b");
+    master.shipper(&master.directory).round(base(1), no_store).await.unwrap();
+
+    let replayed = master.restore(&store, 1, Target::Time(at(50))).await.unwrap();
+    assert_eq!((replayed.time, master.restored()), (at(4), store.states[&2].clone()));
+    assert!(replayed.warnings[0].contains("clocks differed"), "{replayed:?}");
+}
+
+#[tokio::test]
+async fn the_journal_of_a_later_store_is_named() {
+    let master = Master::new();
+    let store = three_files(&master).await;
+    let first = master.files().await.remove(0);
+
+    for (second, is_named) in [(1, false), (9, true)] {
+        fs::write(master.path(&Name { store_id: STORE_ID + 1, until: at(second), ..first.clone() }), "").unwrap();
+        let replayed = master.restore(&store, 1, Target::Latest).await.unwrap();
+        assert_eq!(replayed.warnings.concat().contains("new store's journal goes on"), is_named, "{replayed:?}");
     }
 }
 
