@@ -83,7 +83,9 @@ impl Selector {
         }
         // An undo's own deletions are updates too, while they wait for finalizers.
         let is_edit = entry.action == Action::Update && !may_delete(entry) && undo_of(entry).is_none();
-        if (entry.action == Action::Create || is_edit) && !is_named && !is_automatic && !is_pod {
+        // Other schedulers and network plugins edit every pod.
+        let is_content = entry.action == Action::Create || (is_edit && (!is_pod || is_person(entry.author.as_deref())));
+        if is_content && !is_named && !is_automatic {
             self.note_content(entry, object);
         }
 

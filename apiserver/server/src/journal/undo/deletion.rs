@@ -8,13 +8,27 @@ use std::sync::Arc;
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::request::{DeleteOptions, Propagation, Verb};
 use xebec_journal_core::documents::StepAction;
-use xebec_journal_core::undo::PlannedStep;
+use xebec_journal_core::undo::{PlannedStep, is_container};
 
 impl Undo<'_> {
     /// An ordinary deletion, with finalizers. Only the built-in plugins admit it, which protect the system's namespaces.
-    pub(super) async fn delete(&self, step: &PlannedStep, progress: &mut Progress) -> Result<(), Status> {
-        let objects = &self.pipeline.objects;
+    pub(super) async fn delete(&mut self, step: &PlannedStep, progress: &mut Progress) -> Result<(), Status> {
+        let pipeline = self.pipeline;
+        let objects = &pipeline.objects;
         let stored = objects.store.get_encrypted(&[step.key.as_str()]).await?.pop().flatten();
+        let revision = stored.as_ref().map_or(0, |kv| kv.mod_revision);
+
+        // Only the journal tells whose a change since the plan is, of the object or inside it.
+        if !self.gathered.has_read(revision) || is_container(&step.object) {
+            let view = self.journal.catch_up().await?;
+            self.gather(&view).await?;
+
+            let has_gap = !self.terms.options.allow_gaps && !view.gaps(&self.bounds()).is_empty();
+            if has_gap || !self.gathered.has_read(revision) {
+                return Ok(());
+            }
+        }
+
         let uid = match self.case(&step.key, stored).await?.decision.write {
             Some(write) if write.action == StepAction::Delete => Some(meta::uid(&write.base).to_owned()),
             Some(write) => write.replaces,
@@ -36,8 +50,12 @@ impl Undo<'_> {
             client: Some(Arc::clone(&self.author)),
             ..self.pipeline.own_request(&served, Verb::Delete, &step.object.namespace, name)
         };
-        let options =
-            DeleteOptions { uid: Some(uid), propagation: Some(Propagation::Background), ..DeleteOptions::default() };
+        let options = DeleteOptions {
+            uid: Some(uid),
+            resource_version: Some(revision.to_string()),
+            propagation: Some(Propagation::Background),
+            ..DeleteOptions::default()
+        };
 
         match Box::pin(delete_object(self.pipeline, &request, name, &options, &Cause::Request)).await {
             Ok(_) => progress.done(step),

@@ -68,6 +68,11 @@ impl Gathered {
         self.changes.keys().map(String::as_str).collect()
     }
 
+    /// Whether the change of this revision has been read.
+    pub(super) fn has_read(&self, revision: i64) -> bool {
+        self.next_revision.is_some_and(|next| revision < next)
+    }
+
     fn keep(&mut self, mut kept: Kept) -> Result<(), Status> {
         // A value shares the memory of its whole block.
         if let Ok(values) = &mut kept.recorded.values {

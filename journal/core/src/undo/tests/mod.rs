@@ -293,6 +293,19 @@ fn a_created_namespace_does_not_take_a_later_edit_with_it() {
 }
 
 #[test]
+fn a_created_namespace_takes_its_controllers_pods_with_it_and_nobody_elses() {
+    for (user, expected) in [(CONTROLLERS, (1, 0)), ("alice", (0, 1)), (ARGO, (0, 1))] {
+        let mut cluster = Cluster::default();
+        let selection = Selection { user: Some("bob".into()), ..cluster.selection_from_now() };
+        cluster.create("bob", SHOP, json!({}));
+        cluster.create(user, POD, json!({}));
+
+        let plan = cluster.plan(&selection, DELETE_CREATED).document;
+        assert_eq!((plan.steps.len(), plan.conflicts.len()), expected, "{user}");
+    }
+}
+
+#[test]
 fn an_object_that_was_created_and_deleted_within_the_selection_returns() {
     let everything = Cluster::default().selection_from_now();
     let mut cluster = shop("local.xebec.io");
