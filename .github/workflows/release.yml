@@ -11,7 +11,7 @@ jobs:
   packages:
     runs-on: ubuntu-24.04
     # On Debian 12 the binary needs no glibc beyond 2.34, and the PGO profile counts only with the compiler that took it.
-    container: rust:1.95.0-bookworm
+    container: rust:1.100.1-bookworm
     timeout-minutes: 240
     defaults:
       run:

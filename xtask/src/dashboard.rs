@@ -7,8 +7,8 @@ use xebec_machine::shell;
 
 use crate::build;
 
-/// The oldest Node.js that the locked Playwright supports.
-const PLAYWRIGHT_NODE_MIN: u32 = 20;
+/// As `engines` in `dashboard/package.json`.
+const NODE_MIN: u32 = 26;
 
 fn npm(args: &[&str]) -> Result<()> {
     let mut npm = Command::new("npm");
@@ -34,7 +34,7 @@ pub fn prepare_browser_tests() -> Result<()> {
     let version = shell::run("node", &["--version"]).context("Node.js is not installed")?;
     let version = version.trim();
     let major: u32 = version.trim_start_matches('v').split('.').next().unwrap_or_default().parse()?;
-    ensure!(major >= PLAYWRIGHT_NODE_MIN, "they need Node.js {PLAYWRIGHT_NODE_MIN} or later, not {version}");
+    ensure!(major >= NODE_MIN, "they need Node.js {NODE_MIN} or later, not {version}");
 
     build::install_optional(&[("chromium", "chromium")]);
     ensure!(shell::succeeds("chromium", &["--version"]), "chromium is not installed");

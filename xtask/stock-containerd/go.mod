@@ -1,6 +1,6 @@
 module xebec.test/stock-containerd
 
-go 1.26.6
+go 1.27.0
 
 require (
 	cyphar.com/go-pathrs v0.2.5 // indirect

@@ -13,7 +13,6 @@ runs:
         echo "CARGO_INCREMENTAL=0" >>"$GITHUB_ENV"
     - uses: actions/setup-go@v6
       with:
-        # The module that needs the newest Go.
         go-version-file: xtask/robustness/go.mod
         cache: false
     - uses: actions/cache@v5

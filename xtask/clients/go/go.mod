@@ -1,6 +1,6 @@
 module example.com/clients
 
-go 1.25.0
+go 1.27.0
 
 require (
 	github.com/onsi/ginkgo/v2 v2.27.2

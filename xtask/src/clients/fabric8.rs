@@ -36,6 +36,6 @@ pub fn lint() -> Result<()> {
 }
 
 fn maven(goals: &[&str]) -> Result<()> {
-    let mut maven = Command::new(shell::find_program("mvn").context("Maven and a JDK 17 or later are needed")?);
+    let mut maven = Command::new(shell::find_program("mvn").context("Maven and a JDK 25 or later are needed")?);
     build::run_visibly(maven.current_dir(build::root().join(PROJECT)).args(["--batch-mode", "--quiet"]).args(goals))
 }

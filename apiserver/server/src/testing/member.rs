@@ -74,14 +74,21 @@ impl Drop for TestStore {
     }
 }
 
-/// RocksDB may still write a file while it closes, which fails a removal. Each directory holds the store's disk reserve.
+/// Waits for RocksDB, which may still be closing: it aborts a process that exits meanwhile. Each directory holds the store's disk
+/// reserve.
 fn remove(directory: &Path) {
     for _ in 0..REMOVAL_ATTEMPTS_MAX {
-        if std::fs::remove_dir_all(directory).is_ok() {
+        if !has_open_file(directory) && std::fs::remove_dir_all(directory).is_ok() {
             return;
         }
         std::thread::sleep(Duration::from_millis(100));
     }
+    std::fs::remove_dir_all(directory).unwrap_or_default();
+}
+
+fn has_open_file(directory: &Path) -> bool {
+    let mut descriptors = std::fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
+    descriptors.any(|descriptor| std::fs::read_link(descriptor.path()).is_ok_and(|file| file.starts_with(directory)))
 }
 
 async fn relay(listener: TcpListener, member: SocketAddr, is_paused: watch::Receiver<bool>, stop: CancellationToken) {
