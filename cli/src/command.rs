@@ -130,9 +130,7 @@ pub fn main() {
 }
 
 fn run(arguments: Arguments) -> Result<()> {
-    rustls::crypto::ring::default_provider()
-        .install_default()
-        .map_err(|_| anyhow::anyhow!("a TLS provider is installed already"))?;
+    xebec_pki::ring_provider().install_default().map_err(|_| anyhow::anyhow!("a TLS provider is installed already"))?;
     let runtime = || tokio::runtime::Builder::new_multi_thread().enable_all().build().context("failed to start tokio");
     match arguments.command {
         Command::Task(task) => runtime()?.block_on(perform(task)),

@@ -22,9 +22,18 @@ static IN_CERTIFICATES_ONLY: [Algorithm; 2] = [
     &Ecdsa { curve: ECDSA_P521, signature: ECDSA_SHA384, hash: &SHA384 },
 ];
 
+/// ring's provider, unchanged.
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but builds without CMake and serves all our cryptography"
+)]
+pub fn ring_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
 /// ring's provider with these algorithms.
 pub static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
-    let mut provider = rustls::crypto::ring::default_provider();
+    let mut provider = ring_provider();
     let of_ring = provider.signature_verification_algorithms;
     provider.signature_verification_algorithms = WebPkiSupportedAlgorithms {
         all: [of_ring.all, &WITH_SHA512, &IN_CERTIFICATES_ONLY].concat().leak(),

@@ -217,7 +217,7 @@ mod tests {
     fn verifies_server(client: &TempDir, ca: &str, server: &TempDir, certificate: &str) -> bool {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(read_certificates(&client.path().join(ca)).unwrap());
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(crate::ring_provider());
         let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build().unwrap();
         let chain = read_certificates(&server.path().join(certificate)).unwrap();
         verifier

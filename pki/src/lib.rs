@@ -36,7 +36,7 @@ pub use certificate::{CertificateSummary, certificate_pem};
 pub use client_ca::{ClientCa, server_config_for_client_cas, server_config_for_client_cas_with, with_client_cas};
 pub use connect::{TlsConnector, TlsIo, served_certificate};
 pub use discovery::discover_ca;
-pub use ecdsa::{PROVIDER, is_self_signed};
+pub use ecdsa::{PROVIDER, is_self_signed, ring_provider};
 pub use identity::{Identity, spki_sha256};
 pub use keyring::{ENCRYPTION_FILE, KeyKind, Keyring, Phase};
 pub use master::{ClusterAuthorities, MasterNames};

@@ -7,7 +7,7 @@ use std::{
 
 use rustls::{
     SupportedCipherSuite, SupportedProtocolVersion,
-    crypto::{CryptoProvider, ring},
+    crypto::CryptoProvider,
     version::{TLS12, TLS13},
 };
 
@@ -79,7 +79,7 @@ impl TlsPolicy {
     }
 
     pub(crate) fn provider(&self) -> Result<Arc<CryptoProvider>, Error> {
-        let mut provider = ring::default_provider();
+        let mut provider = crate::ring_provider();
         if self.cipher_suites.is_empty() {
             return Ok(Arc::new(provider));
         }

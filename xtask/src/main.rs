@@ -34,6 +34,9 @@ mod vm;
 mod wait;
 mod years;
 
+// Only so that the dependencies of this program get the features of all other builds.
+use xebec_features as _;
+
 use anyhow::Result;
 use clap::{Args, Parser, Subcommand};
 

@@ -43,7 +43,7 @@ enum Benchmark {
 #[tokio::main]
 async fn main() -> Result<()> {
     let Arguments { xebec, benchmark } = Arguments::parse();
-    let provider = rustls::crypto::ring::default_provider().install_default();
+    let provider = xebec_pki::ring_provider().install_default();
     provider.ok().context("a TLS provider is installed already")?;
 
     // Children inherit the limit: a hollow node has four sockets.

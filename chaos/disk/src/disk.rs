@@ -161,14 +161,11 @@ impl Disk {
         let conditions = self.state.present.get();
         self.state.present.set(Conditions { sync_delay: Duration::ZERO, write_delay: Duration::ZERO, ..conditions });
 
-        let thread = {
-            let session = self.session.lock().expect("the lock is not poisoned").take();
-            let Some(session) = session else { return Ok(()) };
-            self.unmount(deadline);
-            // If it could not be unmounted, the rest of the session tries again as it is dropped here. Its thread ends when the kernel
-            // has let go.
-            session.guard
-        };
+        let session = self.session.lock().expect("the lock is not poisoned").take();
+        let Some(session) = session else { return Ok(()) };
+        self.unmount(deadline);
+        // The session ends when the kernel has let go, which `join` waits for without a timeout.
+        let thread = std::thread::spawn(|| session.join());
         self.unmount_copies()?;
 
         while !thread.is_finished() {

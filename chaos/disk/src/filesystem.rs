@@ -10,9 +10,9 @@ use std::{
 };
 
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner,
-    OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen,
-    ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner, Mode, OpenFlags,
+    Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen,
+    ReplyStatfs, ReplyWrite, Request, SecurityContext, SetAttr, TimeOrNow, WriteFlags,
 };
 use nix::{
     errno::Errno as Code,
@@ -48,13 +48,13 @@ impl Layer {
         Self { state, listings: Mutex::default(), handles: AtomicU64::new(1) }
     }
 
-    fn add(&self, parent: INodeNo, name: &OsStr, kind: Kind, mode: u32, req: &Request) -> Result<FileAttr, Errno> {
+    fn add(&self, parent: INodeNo, name: &OsStr, kind: Kind, mode: Mode, owner: Owner) -> Result<FileAttr, Errno> {
         if self.state.present.get().full {
             self.state.present.count_failure();
             return Err(Errno::ENOSPC);
         }
         let mut tree = self.state.tree();
-        let number = tree.add(parent.0, name, kind, permissions(mode), (req.uid(), req.gid())).map_err(code)?;
+        let number = tree.add(parent.0, name, kind, mode.bits(), (owner.uid, owner.gid)).map_err(code)?;
         attributes(&tree, number)
     }
 
@@ -63,9 +63,9 @@ impl Layer {
         Ok(FileHandle(self.handles.fetch_add(1, Ordering::Relaxed)))
     }
 
-    fn new_file(&self, parent: INodeNo, name: &OsStr, mode: u32, req: &Request) -> Result<FileAttr, Errno> {
+    fn new_file(&self, parent: INodeNo, name: &OsStr, mode: Mode, owner: Owner) -> Result<FileAttr, Errno> {
         let content = self.state.new_content().map_err(Errno::from)?;
-        self.add(parent, name, Kind::File(Arc::new(Mutex::new(content))), mode, req)
+        self.add(parent, name, Kind::File(Arc::new(Mutex::new(content))), mode, owner)
     }
 
     /// Changes a file's content, if there is space for it.
@@ -127,24 +127,8 @@ impl Filesystem for Layer {
         answer_attributes(attributes(&self.state.tree(), ino.0), reply);
     }
 
-    fn setattr(
-        &self,
-        _: &Request,
-        ino: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        _: Option<TimeOrNow>,
-        modified: Option<TimeOrNow>,
-        _: Option<SystemTime>,
-        _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
-        reply: ReplyAttr,
-    ) {
+    fn setattr(&self, _: &Request, ino: INodeNo, changes: SetAttr, _: Option<FileHandle>, _: bool, reply: ReplyAttr) {
+        let SetAttr { mode, uid, gid, size, mtime: modified, .. } = changes;
         let set = || {
             if let Some(size) = size {
                 // A hole takes no space.
@@ -153,7 +137,7 @@ impl Filesystem for Layer {
 
             let mut tree = self.state.tree();
             let inode = tree.get_mut(ino.0).map_err(code)?;
-            inode.mode = mode.map_or(inode.mode, permissions);
+            inode.mode = mode.map_or(inode.mode, |mode| mode.bits());
             inode.owner = (uid.unwrap_or(inode.owner.0), gid.unwrap_or(inode.owner.1));
             match modified {
                 Some(TimeOrNow::SpecificTime(time)) => inode.modified = time,
@@ -173,12 +157,34 @@ impl Filesystem for Layer {
         }
     }
 
-    fn mkdir(&self, req: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, reply: ReplyEntry) {
-        answer_entry(self.add(parent, name, directory(), mode & !umask, req), reply);
+    fn mkdir(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: Mode,
+        umask: Mode,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
+        answer_entry(self.add(parent, name, directory(), mode & !umask, owner), reply);
     }
 
-    fn symlink(&self, req: &Request, parent: INodeNo, name: &OsStr, target: &Path, reply: ReplyEntry) {
-        answer_entry(self.add(parent, name, Kind::Symlink(target.to_owned()), 0o777, req), reply);
+    fn symlink(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        target: &Path,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
+        answer_entry(
+            self.add(parent, name, Kind::Symlink(target.to_owned()), Mode::from_bits_truncate(0o777), owner),
+            reply,
+        );
     }
 
     fn link(&self, _: &Request, ino: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
@@ -203,6 +209,7 @@ impl Filesystem for Layer {
         newparent: INodeNo,
         newname: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         if flags.contains(RenameFlags::RENAME_EXCHANGE) {
@@ -214,26 +221,50 @@ impl Filesystem for Layer {
         answer(renamed.map_err(code), reply);
     }
 
-    fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         match self.opened(ino.0) {
             Ok(handle) => reply.opened(handle, FopenFlags::FOPEN_KEEP_CACHE),
             Err(error) => reply.error(error),
         }
     }
 
-    fn create(&self, req: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, _: i32, reply: ReplyCreate) {
-        let created = self.new_file(parent, name, mode & !umask, req);
+    fn create(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: Mode,
+        umask: Mode,
+        _: OpenFlags,
+        _: bool,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyCreate,
+    ) {
+        let created = self.new_file(parent, name, mode & !umask, owner);
         match created.and_then(|attr| Ok((attr, self.opened(attr.ino.0)?))) {
             Ok((attr, handle)) => reply.created(&TTL, &attr, Generation(0), handle, FopenFlags::FOPEN_KEEP_CACHE),
             Err(error) => reply.error(error),
         }
     }
 
-    fn mknod(&self, req: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, _: u32, reply: ReplyEntry) {
-        if mode & 0o170_000 != 0o100_000 {
+    fn mknod(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        kind: FileType,
+        mode: Mode,
+        umask: Mode,
+        _: u32,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
+        if kind != FileType::RegularFile {
             return reply.error(Errno::EPERM);
         }
-        answer_entry(self.new_file(parent, name, mode & !umask, req), reply);
+        answer_entry(self.new_file(parent, name, mode & !umask, owner), reply);
     }
 
     fn read(
@@ -396,10 +427,10 @@ impl Filesystem for Layer {
         _: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: fuser::FallocateFlags,
         reply: ReplyEmpty,
     ) {
-        let flags = FallocateFlags::from_bits_truncate(mode);
+        let flags = FallocateFlags::from_bits_truncate(mode.bits());
         let end = offset + length;
         let keep = flags.contains(FallocateFlags::FALLOC_FL_KEEP_SIZE);
         let overwrites = flags.intersects(FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_ZERO_RANGE);
@@ -450,10 +481,6 @@ fn file_type(kind: &Kind) -> FileType {
         Kind::Directory { .. } => FileType::Directory,
         Kind::Symlink(_) => FileType::Symlink,
     }
-}
-
-fn permissions(mode: u32) -> u16 {
-    u16::try_from(mode & 0o7_777).expect("twelve bits")
 }
 
 fn code(error: Code) -> Errno {

@@ -25,7 +25,8 @@ impl EscapeLimits {
         let mut limited = Vec::with_capacity(output.len());
         for &byte in output {
             let limit = match byte {
-                b'@' => columns,
+                // `b` repeats a character, which curses does only within a row.
+                b'@' | b'b' => columns,
                 b'L' | b'M' | b'S' | b'T' => rows,
                 _ => u16::MAX,
             };
@@ -69,6 +70,7 @@ mod tests {
     fn a_count_beyond_the_screen_is_replaced_even_across_messages() {
         assert_eq!(limited(&["\x1b[65", "\r535@"]), "\x1b[65\r535\x18\x1b[80@");
         assert_eq!(limited(&["\x1b[9999999L"]), "\x1b[9999999\x18\x1b[24L");
+        assert_eq!(limited(&["x\x1b[65535b"]), "x\x1b[65535\x18\x1b[80b");
 
         let ordinary = "999@\x1b[?1049h\x1b[38;2;255;0;0m\x1b[3@";
         assert_eq!(limited(&[ordinary]), ordinary);

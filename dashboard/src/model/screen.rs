@@ -38,7 +38,7 @@ impl Frame {
 
         let runs = |row| {
             let mut runs = Vec::<Run>::new();
-            for column in 0..columns {
+            for column in 0..columns.get() {
                 let Some(cell) = screen.cell(row, column).filter(|cell| !cell.is_wide_continuation()) else { continue };
                 let text = if cell.has_contents() { cell.contents() } else { " " };
                 let style = style(cell, cursor == Some((row, column)));
@@ -51,7 +51,7 @@ impl Frame {
         };
 
         Self {
-            rows: (0..rows).map(runs).collect(),
+            rows: (0..rows.get()).map(runs).collect(),
             application_cursor: screen.application_cursor(),
             bracketed_paste: screen.bracketed_paste(),
         }
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn a_row_is_runs_of_text_with_the_cursor() {
-        let mut parser = vt100::Parser::new(2, 8, 0);
+        let mut parser = vt100::Parser::new(2.try_into().unwrap(), 8.try_into().unwrap(), 0);
         parser.process(b"\x1b[1;31m<b>\x1b[0;38;5;196mx\x1b[m");
         let expected = json!([
             {"text": "<b>", "color": "var(--ansi-1)", "classes": ["bold"]},

@@ -160,18 +160,18 @@ fn field_lines(text: &str) -> Result<HashMap<u64, usize>, FieldError> {
     for event in Parser::new_from_str(text) {
         let (event, span) = event.map_err(|error| FieldError::at(Some(error.marker().line()), error.info()))?;
         let key = match &event {
-            Event::MappingEnd | Event::SequenceEnd => {
+            Event::MappingEnd { .. } | Event::SequenceEnd { .. } => {
                 open.pop();
                 is_finished = open.is_empty();
                 continue;
             }
-            Event::Scalar(text, ..) => text.as_ref(),
-            Event::MappingStart(..) | Event::SequenceStart(..) | Event::Alias(_) => "",
+            Event::Scalar { value, .. } => value.as_ref(),
+            Event::MappingStart { .. } | Event::SequenceStart { .. } | Event::Alias { .. } => "",
             _ => continue,
         };
 
         // A `---` at the end begins a document that is an empty scalar.
-        if is_finished && !matches!(event, Event::Scalar(..) if matches!(key, "" | "~")) {
+        if is_finished && !matches!(event, Event::Scalar { .. } if matches!(key, "" | "~")) {
             return Err(FieldError::at(
                 Some(span.start.line()),
                 "a second document begins here; save one object at a time",
@@ -188,8 +188,8 @@ fn field_lines(text: &str) -> Result<HashMap<u64, usize>, FieldError> {
         lines.entry(path.hash()).or_insert(span.start.line());
 
         match event {
-            Event::MappingStart(..) => open.push(Open::Map(path, None)),
-            Event::SequenceStart(..) => open.push(Open::List(path, 0)),
+            Event::MappingStart { .. } => open.push(Open::Map(path, None)),
+            Event::SequenceStart { .. } => open.push(Open::List(path, 0)),
             _ => {}
         }
     }

@@ -1,6 +1,6 @@
 //! A terminal: keys from the browser's WebSocket go to an `exec`, and its output comes back as screens.
 
-use std::sync::LazyLock;
+use std::{num::NonZero, sync::LazyLock};
 
 use futures::{SinkExt as _, StreamExt as _};
 use http::{Request, header};
@@ -17,6 +17,7 @@ use tokio_tungstenite::{
         protocol::{Role, WebSocketConfig},
     },
 };
+use vt100::Parser;
 use xebec_client::connection_shares::ConnectionShares;
 
 use super::{
@@ -109,12 +110,12 @@ async fn serve(api: &Api, url: &str, mut browser: Socket) {
 
 /// Returns how the command ended.
 async fn relay(browser: &mut Socket, mut exec: Socket) -> Result<String, Box<dyn std::error::Error + Send + Sync>> {
-    let mut terminal = vt100::Parser::new(24, 80, SCROLLBACK_ROWS);
+    let mut terminal = Parser::new(Parser::<()>::DEFAULT_ROWS, Parser::<()>::DEFAULT_COLS, SCROLLBACK_ROWS);
     let mut limits = EscapeLimits::default();
     let mut is_changed = true;
     let mut frames = interval(FRAME_INTERVAL);
     frames.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let frame = |terminal: &vt100::Parser| Message::text(json!({"frame": Frame::new(terminal.screen())}).to_string());
+    let frame = |terminal: &Parser| Message::text(json!({"frame": Frame::new(terminal.screen())}).to_string());
 
     let end = loop {
         tokio::select! {
@@ -135,7 +136,8 @@ async fn relay(browser: &mut Socket, mut exec: Socket) -> Result<String, Box<dyn
             output = exec.next() => match output.transpose()?.as_ref().map(channel) {
                 Some(Some((STDOUT, bytes))) => {
                     // Off the runtime, which serves all users: the container decides how long this takes.
-                    let output = limits.apply(bytes, terminal.screen().size());
+                    let (rows, columns) = terminal.screen().size();
+                    let output = limits.apply(bytes, (rows.get(), columns.get()));
                     terminal = tokio::task::spawn_blocking(move || {
                         terminal.process(&output);
                         terminal
@@ -181,7 +183,7 @@ fn apply(input: Input, screen: &mut vt100::Screen) -> Option<Message> {
         Input::Size(rows, columns) => {
             let rows = rows.clamp(2, ROWS_MAX);
             let columns = columns.clamp(2, COLUMNS_MAX);
-            screen.set_size(rows, columns);
+            screen.set_size(NonZero::new(rows)?, NonZero::new(columns)?);
             message(RESIZE, &json!({"Height": rows, "Width": columns}).to_string())
         }
         Input::Scroll(rows) => {

@@ -57,19 +57,19 @@ pub(crate) fn first_document(source: &str) -> Result<Document, Error> {
         let (event, span) = event.map_err(|error| invalid(error.marker().line(), error.info()))?;
         let line = span.start.line();
         match event {
-            Event::Scalar(text, style, anchor, tag) => {
-                let text = leniency::without_added_newline(&text, style, &span, source);
-                builder.finish(scalar_node(text, style, tag.as_deref(), line)?, anchor)?;
+            Event::Scalar { value, style, anchor_id, tag, .. } => {
+                let text = leniency::without_added_newline(&value, style, &span, source);
+                builder.finish(scalar_node(text, style, tag.as_deref(), line)?, anchor_id)?;
             }
-            Event::Alias(anchor) => builder.alias(anchor, line)?,
-            Event::SequenceStart(_, anchor, _) => builder.start(Value::Array(Vec::new()), anchor, line)?,
-            Event::MappingStart(_, anchor, _) => builder.start(Value::Object(Map::new()), anchor, line)?,
-            Event::SequenceEnd | Event::MappingEnd => {
+            Event::Alias { anchor_id, .. } => builder.alias(anchor_id, line)?,
+            Event::SequenceStart { anchor_id, .. } => builder.start(Value::Array(Vec::new()), anchor_id, line)?,
+            Event::MappingStart { anchor_id, .. } => builder.start(Value::Object(Map::new()), anchor_id, line)?,
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
                 if let Some(open) = builder.open.pop() {
                     builder.finish(open.node, open.anchor)?;
                 }
             }
-            Event::DocumentEnd => break,
+            Event::DocumentEnd { .. } => break,
             _ => {}
         }
     }
@@ -81,7 +81,7 @@ fn invalid(line: usize, message: impl Into<String>) -> Error {
 }
 
 fn scalar_node(text: &str, style: ScalarStyle, tag: Option<&Tag>, line: usize) -> Result<Node, Error> {
-    let is_plain = style == ScalarStyle::Plain && tag.is_none();
+    let is_plain = matches!(style, ScalarStyle::Plain { .. }) && tag.is_none();
     let value = match tag.and_then(|tag| tag.suffix_in_namespace("tag:yaml.org,2002:")) {
         Some(tag) => scalar::tagged(&tag, text),
         None if is_plain => scalar::plain(text),

@@ -61,15 +61,15 @@ impl Configuration {
 
         for (event, span) in builder::events(&self.text).map_while(Result::ok) {
             let (text, starts_map) = match &event {
-                Event::Scalar(text, ..) => (&**text, None),
-                Event::Alias(_) => ("", None),
-                Event::MappingStart(..) => ("", Some(true)),
-                Event::SequenceStart(..) => ("", Some(false)),
-                Event::MappingEnd | Event::SequenceEnd => {
+                Event::Scalar { value, .. } => (&**value, None),
+                Event::Alias { .. } => ("", None),
+                Event::MappingStart { .. } => ("", Some(true)),
+                Event::SequenceStart { .. } => ("", Some(false)),
+                Event::MappingEnd { .. } | Event::SequenceEnd { .. } => {
                     open.pop();
                     continue;
                 }
-                Event::DocumentEnd => break,
+                Event::DocumentEnd { .. } => break,
                 _ => continue,
             };
 

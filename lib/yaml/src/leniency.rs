@@ -30,7 +30,7 @@ pub(crate) fn add_missing_spaces(source: &str) -> Option<String> {
 }
 
 fn first_error(text: &str) -> Option<ScanError> {
-    builder::events(text).take_while(|event| !matches!(event, Ok((Event::DocumentEnd, _)))).find_map(Result::err)
+    builder::events(text).take_while(|event| !matches!(event, Ok((Event::DocumentEnd { .. }, _)))).find_map(Result::err)
 }
 
 /// Of the last line that is not blank. The indicators of block collections count as indentation.
@@ -41,7 +41,7 @@ fn indentation_of_last_line(text: &str) -> usize {
 
 /// The parser ends a block scalar with a line break even if the input ends without one; go-yaml does not.
 pub(crate) fn without_added_newline<'a>(scalar: &'a str, style: ScalarStyle, span: &Span, source: &str) -> &'a str {
-    let is_added = matches!(style, ScalarStyle::Literal | ScalarStyle::Folded)
+    let is_added = matches!(style, ScalarStyle::Literal { .. } | ScalarStyle::Folded { .. })
         && span.end.byte_offset() == Some(source.len())
         && !source.trim_end_matches(' ').ends_with(['\n', '\r']);
     if is_added { scalar.strip_suffix('\n').unwrap_or(scalar) } else { scalar }

@@ -29,10 +29,12 @@ use crate::error::Error;
 pub(crate) fn client_config(ca_file: &Path, data_dir: &Path) -> Result<Arc<ClientConfig>, Error> {
     let verifier = ClusterVerifier::load(ca_file, data_dir)?;
 
+    let builder = ClientConfig::builder_with_provider(xebec_pki::PROVIDER.clone())
+        .with_safe_default_protocol_versions()
+        .expect("ring supports the default protocol versions");
+
     // Not dangerous: it adds a condition to the usual verifier.
-    Ok(Arc::new(
-        ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth(),
-    ))
+    Ok(Arc::new(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth()))
 }
 
 #[derive(Debug)]

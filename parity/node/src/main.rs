@@ -90,7 +90,7 @@ struct Flags {
 #[tokio::main]
 async fn main() -> Result<()> {
     let CommandLine { xebec, command } = CommandLine::parse();
-    ensure!(rustls::crypto::ring::default_provider().install_default().is_ok(), "failed to set up TLS");
+    ensure!(xebec_pki::ring_provider().install_default().is_ok(), "failed to set up TLS");
     let cluster = Cluster::new(ClusterSpec {
         name: "xebec".into(),
         dir: "/var/lib/xebec/cluster".into(),

@@ -74,8 +74,8 @@ pub(crate) fn version_record(kv: &KeyValue) -> Vec<u8> {
 pub(crate) fn version_header(kv: &KeyValue) -> [u8; RECORD_HEADER_BYTES] {
     let mut header = [0; RECORD_HEADER_BYTES];
     let numbers = [kv.create_revision.0, kv.mod_revision.0, kv.version, kv.lease.0];
-    for (bytes, number) in header.chunks_exact_mut(NUMBER_BYTES).zip(numbers) {
-        bytes.copy_from_slice(&number.to_le_bytes());
+    for (bytes, number) in header.as_chunks_mut::<NUMBER_BYTES>().0.iter_mut().zip(numbers) {
+        *bytes = number.to_le_bytes();
     }
     header
 }

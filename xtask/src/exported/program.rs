@@ -233,7 +233,7 @@ fn uses_of_impl(mut scope: Scope<'_>, block: &ItemImpl) -> Vec<TokenStream> {
     name_elided_lifetimes(&mut self_type, &mut generics, "'own");
     scope.self_type = Some(self_type.clone());
 
-    if let Some((_, implemented, _)) = &block.trait_ {
+    if let Some((implemented, _)) = &block.trait_ {
         let implemented = scope.qualify(implemented, |visitor, path| visitor.visit_path_mut(path));
         let generics = scope.qualify(&generics, |visitor, generics| visitor.visit_generics_mut(generics));
         let (Some(implemented), Some(generics)) = (implemented, generics) else { return Vec::new() };
@@ -270,7 +270,7 @@ fn call(scope: &Scope<'_>, outer: &Generics, callee: &TokenStream, signature: &S
         let ty = match input {
             FnArg::Typed(parameter) => scope.of_type(&parameter.ty),
             // In a function, elided lifetimes of the result do not follow the first parameter as they follow `&self`.
-            FnArg::Receiver(receiver) => scope.of_type(&receiver.ty).map(|mut ty| {
+            FnArg::Receiver(receiver) => scope.of_type(&receiver_type(receiver)).map(|mut ty| {
                 if name_elided_lifetimes(&mut ty, &mut generics, "'this")
                     && let Some(output) = &mut output
                 {
@@ -285,7 +285,7 @@ fn call(scope: &Scope<'_>, outer: &Generics, callee: &TokenStream, signature: &S
         parameters.extend(ty.map(|ty| quote!(#name: #ty)));
     }
 
-    let Signature { constness, asyncness, unsafety, .. } = signature;
+    let Signature { constness, asyncness, safety, .. } = signature;
     let explicit: Vec<_> = signature
         .generics
         .params
@@ -302,7 +302,7 @@ fn call(scope: &Scope<'_>, outer: &Generics, callee: &TokenStream, signature: &S
 
     let (generics, _, bounds) = generics.split_for_impl();
     Some(quote! {
-        #constness #asyncness #unsafety fn PROMISED_USE #generics(#(#parameters),*) #output #bounds {
+        #constness #asyncness #safety fn PROMISED_USE #generics(#(#parameters),*) #output #bounds {
             #callee #explicit(#(#arguments),*) #wait #end
         }
     })
@@ -358,7 +358,7 @@ fn name_elided_lifetimes(ty: &mut Type, generics: &mut Generics, name: &str) -> 
 
         // These have lifetimes of their own.
         fn visit_parenthesized_generic_arguments_mut(&mut self, _: &mut syn::ParenthesizedGenericArguments) {}
-        fn visit_type_bare_fn_mut(&mut self, _: &mut syn::TypeBareFn) {}
+        fn visit_type_fn_ptr_mut(&mut self, _: &mut syn::TypeFnPtr) {}
     }
 
     let mut namer = Namer(Lifetime::new(name, proc_macro2::Span::call_site()), false);
@@ -427,4 +427,13 @@ fn text(tokens: &impl ToTokens) -> String {
         .replace("as::", "as ::")
         .replace("impl::", "impl ::")
         .replace("dyn::", "dyn ::")
+}
+
+/// The type that a method's `self` has, written out.
+fn receiver_type(receiver: &syn::Receiver) -> syn::Type {
+    match &receiver.kind {
+        syn::ReceiverKind::Reference(_, lifetime, mutability) => parse_quote!(&#lifetime #mutability Self),
+        syn::ReceiverKind::Typed(_, ty) => (**ty).clone(),
+        _ => parse_quote!(Self),
+    }
 }

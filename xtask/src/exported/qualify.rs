@@ -67,7 +67,7 @@ impl Scope<'_> {
             substitution.lifetimes.insert(parameter.lifetime.clone(), argument);
         }
         for (index, parameter) in alias.generics.type_params().enumerate() {
-            let argument = given.get(index).cloned().or_else(|| own.of_type(parameter.default.as_ref()?))?;
+            let argument = given.get(index).cloned().or_else(|| own.of_type(&parameter.default.as_ref()?.1))?;
             substitution.types.insert(parameter.ident.to_string(), argument);
         }
         substitution.visit_type_mut(&mut expanded);

@@ -49,7 +49,7 @@ pub(super) fn position(text: &str, name: &str) -> Option<usize> {
 /// What stands in backquotes, each with the words that follow it.
 pub(super) fn quoted(finding: &str) -> Vec<(&str, &str)> {
     let pieces: Vec<&str> = finding.split('`').skip(1).collect();
-    pieces.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect()
+    pieces.as_chunks().0.iter().map(|&[quoted, following]| (quoted, following)).collect()
 }
 
 #[cfg(test)]

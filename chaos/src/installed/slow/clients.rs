@@ -100,7 +100,7 @@ pub(super) async fn written(api: &ApiClient) -> Result<BTreeSet<String>> {
 /// Replaces the pods of a Deployment again and again; the first rollout creates them. It never returns.
 pub(super) async fn keep_rolling(api: ApiClient, record: SharedRecord) {
     let path = format!("{DEPLOYMENTS}/rolling");
-    for round in 0_u64.. {
+    for round in 0..=u64::MAX {
         let began = record.now();
         record.lock().rollouts.push(Rollout { began, ended: None });
 

@@ -177,7 +177,7 @@ fn record(records: &Records, owner: Name, data: &records::Data) -> Option<Record
         Data::Srv { weight, port, target } => RData::SRV(SRV::new(0, *weight, *port, name(target)?)),
         Data::Ptr(target) => RData::PTR(PTR(name(target)?)),
         Data::Cname(target) => RData::CNAME(CNAME(name(target)?)),
-        Data::Txt(text) => RData::TXT(TXT::new(vec![text.clone()])),
+        Data::Txt(text) => RData::TXT(TXT::try_new([text.as_bytes()].into_iter()).ok()?),
         Data::Ns(target) => RData::NS(NS(name(target)?)),
         Data::Soa => {
             let primary = format!("ns.dns.{}", records.domain());

@@ -9,7 +9,6 @@ use rustls::{
         Resumption,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     },
-    crypto::ring,
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 
@@ -57,7 +56,7 @@ impl ServerCertVerifier for AnyServer {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        let mut schemes = ring::default_provider().signature_verification_algorithms.supported_schemes();
+        let mut schemes = xebec_pki::ring_provider().signature_verification_algorithms.supported_schemes();
         schemes.push(SignatureScheme::ECDSA_NISTP521_SHA512);
         schemes
     }

@@ -76,7 +76,7 @@ fn element<T: DeserializeOwned>(xml: &str, name: &str) -> Result<Option<T>, Caus
     loop {
         let start = usize::try_from(reader.buffer_position())?;
         match reader.read_event()? {
-            quick_xml::events::Event::Start(tag) if tag.name().as_ref() == name.as_bytes() => {
+            quick_xml::events::Event::Start(tag) if tag.name().as_ref() == name => {
                 reader.read_to_end(tag.name())?;
                 return Ok(Some(quick_xml::de::from_str(&xml[start..usize::try_from(reader.buffer_position())?])?));
             }

@@ -123,7 +123,7 @@ impl State {
                 let name = request.image.unwrap().image;
                 let auth = request.auth.unwrap_or_default();
                 // As containerd does, credentials with an address that is no URL are dropped.
-                let given = Some(&auth.password).filter(|_| auth.server_address.is_empty());
+                let given = auth.server_address.is_empty().then_some(&auth.password);
                 if self.passwords.get(&name).is_some_and(|password| Some(password) != given) {
                     return Err(Status::unknown("401 Unauthorized"));
                 }

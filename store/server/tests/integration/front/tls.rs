@@ -151,7 +151,7 @@ async fn ready(kv: &mut KvClient<Channel>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn renewed_certificates_and_cas_are_reloaded_without_a_restart() {
-    rustls::crypto::ring::default_provider().install_default().ok();
+    xebec_pki::ring_provider().install_default().ok();
     let old = Authority::create("old").unwrap();
     let mut members = Members::new(&old);
     let mut spanning = KvClient::new(members.channel(0));
@@ -202,7 +202,7 @@ async fn renewed_certificates_and_cas_are_reloaded_without_a_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_tls_flags_prevent_startup() {
-    rustls::crypto::ring::default_provider().install_default().ok();
+    xebec_pki::ring_provider().install_default().ok();
     let dir = tempfile::tempdir().unwrap();
     let refused = async |flags: &[&str]| {
         let mut flags: Vec<String> = flags.iter().map(|flag| (*flag).to_owned()).collect();

@@ -76,7 +76,7 @@ async fn source_with_concurrent_writes_is_not_migrated_unless_forced() {
 
     let mut kv = KvClient::new(source.channel(0));
     let writer = tokio::spawn(async move {
-        for number in 0u64.. {
+        for number in 0..=u64::MAX {
             kv.put(put(b"beat", &number.to_be_bytes())).await.unwrap();
         }
     });
