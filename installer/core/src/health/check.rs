@@ -148,7 +148,7 @@ mod tests {
     #[test]
     fn each_check_has_one_name_an_alert_and_a_row_in_the_manual() {
         let alerts = include_str!("../../../../monitoring/alerts.yaml");
-        let manual = include_str!("../../../../docs/health.md");
+        let manual = include_str!("../../../../docs/reference/health-checks.md");
 
         for check in Check::ALL {
             let name = check.name();
