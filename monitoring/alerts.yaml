@@ -101,7 +101,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The newest backup is {{ $value | humanizeDuration }} old."
-  # One rule for each entry of docs/health.md. The label `severity` is the metric's own.
+  # One rule for each entry of docs/reference/health-checks.md. The label `severity` is the metric's own.
   - name: xebec-health
     rules:
       - alert: XebecHealthMasters

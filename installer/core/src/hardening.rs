@@ -1,5 +1,5 @@
 //! The controls of the CIS Kubernetes Benchmark that follow from flags, or from a kubelet's configuration.
-//! `docs/hardening.md` has all controls.
+//! `docs/reference/cis-benchmark.md` has all controls.
 
 use serde::Serialize;
 use serde_json::Value;
