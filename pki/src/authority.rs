@@ -13,7 +13,11 @@ use rcgen::{
 };
 use xebec_machine::files::StagedFile;
 
-use crate::{Error, private_key::key_pair, signer::Signer};
+use crate::{
+    Error,
+    private_key::{self, key_pair},
+    signer::Signer,
+};
 
 /// Certificates count as valid this long before they were made, so that hosts whose clocks lag accept them.
 const CLOCK_SKEW_ALLOWED: Duration = Duration::from_secs(5 * 60);
@@ -101,7 +105,7 @@ impl Authority {
     /// # Errors
     /// As [`Self::create`].
     pub fn create_for_clocks(common_name: &str, clock_skew: Duration) -> Result<Self, Error> {
-        Self::self_signed(common_name, KeyPair::generate()?, clock_skew)
+        Self::self_signed(common_name, private_key::generate()?, clock_skew)
     }
 
     /// Creates a self-signed CA on an existing key.
@@ -174,7 +178,7 @@ impl Authority {
     /// # Errors
     /// [`Error::Issue`] if a name is not valid in a certificate.
     pub fn issue(&self, request: &CertificateRequest) -> Result<Issued, Error> {
-        let key = KeyPair::generate()?;
+        let key = private_key::generate()?;
         let mut params = CertificateParams::default();
         params.distinguished_name = subject(&request.common_name, request.organization.as_deref());
         params.subject_alt_names = alternative_names(&request.dns_names, &request.addresses)?;
@@ -190,7 +194,7 @@ impl Authority {
     /// # Errors
     /// [`Error::Issue`] if the random source or the certificate library fails.
     pub fn issue_user(&self, name: &str, groups: &[String], validity: Duration) -> Result<Issued, Error> {
-        let key = KeyPair::generate()?;
+        let key = private_key::generate()?;
         let mut params = CertificateParams::default();
         grant(&mut params, &[Usage::Client]);
         self.set_validity(&mut params, validity);
@@ -244,7 +248,7 @@ impl KeyAndRequest {
         dns_names: &[String],
         addresses: &[IpAddr],
     ) -> Result<Self, Error> {
-        let key = KeyPair::generate()?;
+        let key = private_key::generate()?;
         let mut params = CertificateParams::default();
         params.distinguished_name = subject(common_name, organization);
         params.subject_alt_names = alternative_names(dns_names, addresses)?;

@@ -66,7 +66,7 @@ fn alternative_name(name: &GeneralName<'_>) -> Result<Option<SanType>, Error> {
 mod tests {
     use std::time::Duration;
 
-    use rcgen::{DnType, KeyPair};
+    use rcgen::DnType;
 
     use super::*;
     use crate::{Authority, Identity, SignOptions, Usage};
@@ -78,7 +78,7 @@ mod tests {
         params.distinguished_name.push(DnType::OrganizationName, "dev");
         // The OID of `O=` again, under a key that rcgen's map takes for another.
         params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 10]), "ops");
-        let request = params.serialize_request(&KeyPair::generate().unwrap()).unwrap().pem().unwrap();
+        let request = params.serialize_request(&crate::private_key::generate().unwrap()).unwrap().pem().unwrap();
         let authority = Authority::create("test").unwrap();
         let options = SignOptions { usages: vec![Usage::Client], validity: Duration::from_secs(600) };
         let der = |pem: &str| x509_parser::pem::parse_x509_pem(pem.as_bytes()).unwrap().1.contents;

@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, fs, io::ErrorKind, path::Path};
 
-use rcgen::KeyPair;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -129,7 +128,7 @@ impl Keyring {
             // Pods hold tokens for up to a day, so the old key verifies until the next rotation replaces it.
             KeyKind::ServiceAccount if phase == Phase::Retire => Ok(()),
             KeyKind::ServiceAccount => self.service_account.advance(phase, |_| {
-                let key = KeyPair::generate()?;
+                let key = crate::private_key::generate()?;
                 Ok(Key { public: key.public_key_pem(), private: key.serialize_pem(), cross_signed: Vec::new() })
             }),
             KeyKind::Encryption => self.encryption.advance(phase, |_| {

@@ -12,7 +12,7 @@ use crate::{
     Authority, Error, MasterCertificates,
     authority::{write_file, write_private},
     identity::spki_sha256,
-    private_key::key_pair,
+    private_key::{self, key_pair},
     renewal::client,
     tls::read_certificates,
 };
@@ -125,7 +125,7 @@ fn load_or_create_key(path: &Path) -> Result<KeyPair, Error> {
         return key_pair(&pem).map_err(|e| Error::malformed(path, e));
     }
 
-    let key = KeyPair::generate()?;
+    let key = private_key::generate()?;
     write_private(path, &key.serialize_pem())?;
     Ok(key)
 }
@@ -168,7 +168,7 @@ mod tests {
     #[test]
     fn a_key_without_its_public_half_is_kept_and_a_wrong_one_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
-        let key = KeyPair::generate().unwrap();
+        let key = private_key::generate().unwrap();
         for name in ["sa.key", "ca.key"] {
             fs::write(dir.path().join(name), key.serialize_pem()).unwrap();
         }

@@ -13,6 +13,11 @@ const P256_HEADER: &[u8] =
 const OCTET_STRING: u8 = 0x04;
 const SEQUENCE: u8 = 0x30;
 
+/// A new P-256 key. rcgen's default is P-384, whose handshakes cost ten times as much, and which would change the tokens' algorithm.
+pub(crate) fn generate() -> Result<KeyPair, Error> {
+    Ok(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?)
+}
+
 /// Reads a PEM key: PKCS #8, RSA as PKCS #1, or P-256 as SEC 1.
 pub(crate) fn key_pair(pem: &str) -> Result<KeyPair, Error> {
     let wrap = |header: &[u8], key: &[u8]| der(SEQUENCE, &[header, &der(OCTET_STRING, key)].concat());

@@ -195,7 +195,7 @@ mod tests {
     fn certificates_end_with_their_ca_and_are_then_not_renewed_in_vain() {
         let dir = tempfile::tempdir().unwrap();
         ClusterAuthorities::load_or_create(dir.path()).unwrap();
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = crate::private_key::generate().unwrap();
         let mut params = rcgen::CertificateParams::default();
         params.not_after = (std::time::SystemTime::now() + Duration::from_hours(50 * 24)).into();
         fs::write(dir.path().join("ca.crt"), params.self_signed(&key).unwrap().pem()).unwrap();

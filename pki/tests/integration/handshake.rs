@@ -96,7 +96,7 @@ fn write_own_authority(dir: &Path, name: &str, usages: Vec<ExtendedKeyUsagePurpo
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.extended_key_usages = usages;
     params.not_after = date_time_ymd(until_year, 1, 1);
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     fs::write(dir.join(format!("{name}.crt")), params.self_signed(&key).unwrap().pem()).unwrap();
     fs::write(dir.join(format!("{name}.key")), key.serialize_pem()).unwrap();
 }
