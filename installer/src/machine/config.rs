@@ -331,6 +331,7 @@ mod tests {
         {
             assert_eq!(Config::parse(text).unwrap(), Config::default(), "{text:?}");
         }
+        assert_eq!(Config::parse("backup: {retain: '3'}").unwrap(), Config::parse("backup: {retain: 3}").unwrap());
         assert_eq!(Config::default().cluster.dns_service_ip().unwrap().to_string(), "10.96.0.10");
     }
 

@@ -192,16 +192,14 @@ impl Entry {
         let api = api_of(object, client, discovery).await.map_err(failed)?;
         let api = api.ok_or_else(|| ApplyError::UnknownKind(object.api_version.clone()))?;
 
-        // A role's name may have spaces, and kube does not encode them.
-        let name = xebec_api::url::escape(&object.name);
-        if let Some(found) = api.get_metadata_opt(&name).await.map_err(failed)?
+        if let Some(found) = api.get_metadata_opt(&object.name).await.map_err(failed)?
             && (object.is_create_only() || found.metadata.resource_version == self.applied_version)
         {
             return Ok(());
         }
 
         let options = PatchParams::apply(FIELD_MANAGER).force().validation_strict();
-        let applied = api.patch(&name, &options, &Patch::Apply(&object.body)).await.map_err(failed)?;
+        let applied = api.patch(&object.name, &options, &Patch::Apply(&object.body)).await.map_err(failed)?;
         self.applied_version = applied.metadata.resource_version;
         Ok(())
     }

@@ -8,7 +8,6 @@ use kube::{
     Api,
     api::{Patch, PatchParams},
 };
-use xebec_api::url::escape;
 use xebec_cached_pod::CachedPod;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::{
@@ -88,7 +87,7 @@ async fn update_reservations(context: &Context, executor: &Executor, key: &Objec
         // The scheduler may have seen a pod that this cache has not, and a running pod must keep its devices.
         if pod.is_none() {
             let pods = Api::<CachedPod>::namespaced(executor.client.clone(), &key.namespace);
-            pod = pods.get_opt(&escape(&consumer.name)).await?.map(Arc::new).filter(is_consumer);
+            pod = pods.get_opt(&consumer.name).await?.map(Arc::new).filter(is_consumer);
             is_cache_behind |= pod.is_some();
         }
         if pod.is_none_or(|pod| reservations::is_done(&pod)) {

@@ -16,7 +16,6 @@ use k8s_openapi::api::{
 use kube::Api;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::sync::watch;
-use xebec_api::url::escape;
 use xebec_client::{ObjectKey, error_text::server_message};
 use xebec_node_core::{
     env::Objects,
@@ -148,7 +147,7 @@ impl ApiObjects {
 
         let what = format!("the volume of persistentvolumeclaim {}/{claim_name}", pod::namespace(pod));
         let claims = Api::<PersistentVolumeClaim>::namespaced(self.client.clone(), pod::namespace(pod));
-        let claim = bounded(&what, REQUEST_TIMEOUT, claims.get(&escape(&claim_name))).await?;
+        let claim = bounded(&what, REQUEST_TIMEOUT, claims.get(&claim_name)).await?;
         if volume.ephemeral.is_some() && !xebec_api::typed::volume::is_ephemeral_of(&claim, pod::uid(pod)) {
             return Err(ObjectError::new(&what, "it was not created for this pod (pod is not owner)"));
         }

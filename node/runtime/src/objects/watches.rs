@@ -7,7 +7,6 @@ use kube::Api;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use xebec_api::url::escape;
 use xebec_client::{Cache, ObjectKey, cache::Cached};
 
 use super::{
@@ -91,7 +90,7 @@ impl<K: Cached<Scope = NamespaceResourceScope>> Watches<K> {
     async fn fetch(&self, key: &ObjectKey, limit: Duration) -> Result<Option<Arc<K>>, ObjectError> {
         let what = format!("{} {key}", K::kind(&()).to_lowercase());
         let api = Api::<K>::namespaced(self.client.clone(), &key.namespace);
-        Ok(bounded(&what, limit, api.get_opt(&escape(&key.name))).await?.map(Arc::new))
+        Ok(bounded(&what, limit, api.get_opt(&key.name)).await?.map(Arc::new))
     }
 
     fn register(&self, key: &ObjectKey, pod_uid: &str, changes: watch::Sender<()>) -> Option<Arc<Watch<K>>> {
