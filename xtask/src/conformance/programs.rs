@@ -126,7 +126,7 @@ pub fn go_vet(module: &str) -> Result<()> {
 
 pub(super) fn go(module: &str) -> Result<Command> {
     let go = shell::find_program("go").map_or_else(|| from_conda_forge("go", "go", "go"), Ok);
-    let mut command = Command::new(go.context("Go 1.25 or later is needed")?);
+    let mut command = Command::new(go.context("Go 1.27 or later is needed")?);
     command.current_dir(build::root().join(module)).env("CGO_ENABLED", "0");
     Ok(command)
 }
