@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use jiff::Timestamp;
+use tokio::time::Instant;
 use xebec_installer_core::restart::{self, Action, Observation};
 
 use super::{
@@ -31,6 +32,8 @@ use crate::machine::{
 };
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Time between two inspections of certificates that needed nothing. Parsing them all is much of an idle master's work.
+const INSPECTION_INTERVAL: Duration = Duration::from_secs(10);
 /// Time for a master to restart before another one may.
 const LOCK_TTL_SECONDS: i64 = 120;
 
@@ -45,13 +48,20 @@ struct Pending {
     must_follow_config: bool,
 }
 
+impl Pending {
+    fn wants_restart(&self) -> bool {
+        self.newer_keys.is_some() || self.is_restart_requested || self.must_follow_config
+    }
+}
+
 /// Returns when the master should restart. It does not wait for the API server, which invalid certificates keep from being ready.
 pub(super) async fn wait_until_due(state: &State) -> Result<()> {
     let store = StoreClient::local(&state.machine)?;
     let mut follower = Follower::new(state)?;
+    let mut next_inspection = Instant::now();
     loop {
         let was_ready = state.ready.is_cancelled();
-        match check(state, &store, &mut follower).await {
+        match check(state, &store, &mut follower, &mut next_inspection).await {
             Ok(true) => return Ok(()),
             Ok(false) => {}
             Err(error) => tracing::warn!(error = format!("{error:#}"), "failed to check the certificates; retrying"),
@@ -65,7 +75,12 @@ pub(super) async fn wait_until_due(state: &State) -> Result<()> {
     }
 }
 
-async fn check(state: &State, store: &StoreClient, follower: &mut Follower) -> Result<bool> {
+async fn check(
+    state: &State,
+    store: &StoreClient,
+    follower: &mut Follower,
+    next_inspection: &mut Instant,
+) -> Result<bool> {
     let State { machine, keys, .. } = state;
     preflight::check_clock_is_set()?;
 
@@ -78,9 +93,16 @@ async fn check(state: &State, store: &StoreClient, follower: &mut Follower) -> R
         }
     }
 
+    if !pending.wants_restart() && Instant::now() < *next_inspection {
+        return Ok(false);
+    }
+
     // The configuration is checked once more: it may have changed since the last report.
     let may_restart = match restart::decide(observe(state, &pending).await?) {
-        Action::None => false,
+        Action::None => {
+            *next_inspection = Instant::now() + INSPECTION_INTERVAL;
+            false
+        }
         Action::Postpone => {
             tracing::warn!("restart postponed until all masters are healthy and `xebec config check` passes");
             false
@@ -156,8 +178,7 @@ async fn observe(state: &State, pending: &Pending) -> Result<Observation> {
 
     let validity = certificates.validity().unwrap_or_default();
     let is_renewal = certificates.needs_renewal(now) || validity != state.certificates_validity;
-    let is_wanted =
-        is_renewal || pending.newer_keys.is_some() || pending.is_restart_requested || pending.must_follow_config;
+    let is_wanted = is_renewal || pending.wants_restart();
     // The cluster's configuration may be the remedy, and is checked once it is written.
     let would_start = pending.must_follow_config || state.report().config_error.is_none();
 
