@@ -55,8 +55,10 @@ pub(super) fn check(masters: &[Arc<Host>], writer: &Writer, recorded: i64, compa
 }
 
 fn label(master: &Host, value: &str) -> Result<i64> {
+    // Not `kubectl label`, which prints the resourceVersion from before its change.
+    let patch = serde_json::json!({"metadata": {"labels": {"step": value}}});
     let revision = master.eventually(&format!(
-        "kubectl --as={AUTHOR} --as-group=system:masters label --overwrite configmap journal step={value} \
+        "kubectl --as={AUTHOR} --as-group=system:masters patch configmap journal -p '{patch}' \
          -o jsonpath={{.metadata.resourceVersion}} 2>/dev/null"
     ))?;
     revision.parse().with_context(|| format!("`{revision}` is no revision"))
