@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Each step's name and its arguments to xtask; the short ones first. `PREVIOUS`, `THIS` and `OUT` stand for paths.
-const STEPS: [(&str, &str); 41] = [
+const STEPS: [(&str, &str); 42] = [
     ("tutorial", "tutorial"),
     ("ingress", "ingress"),
     ("upgrade", "upgrade --previous PREVIOUS"),
@@ -48,6 +48,7 @@ const STEPS: [(&str, &str); 41] = [
     ("chaos-data", "chaos --data --time 5m --out OUT"),
     ("failover", "bench failover --against PREVIOUS --turns 1 --out OUT"),
     ("scale", "bench scale --nodes 100 --no-stock --against PREVIOUS --phases pods,job,takeover,failover"),
+    ("neighbors", "bench neighbors --large-objects 50 --small-objects 10000 --informers 200 --memory-mib 2048"),
     ("matrix", "matrix --out OUT"),
     ("matrix-installed", "matrix --installed --out OUT"),
     ("slow", "slow --time 1m --out OUT"),
