@@ -235,6 +235,11 @@ async fn purge(client: &JournalClient, selection: Selection, flags: &ChangesFlag
     let plan: PurgeResult = client.post(PURGE_PATH, &request).await?;
     let object = object_text(&plan.object);
 
+    ensure!(
+        plan.changes > 0 || plan.exists,
+        "the journal has no values of {object}: it was purged already, or its kind, namespace or name is another; \
+         xebec changes lists what there is"
+    );
     errln!("This erases all recorded values of {object} from each master's journal, so that no undo brings them back.");
     errln!("Changes that {} has values of: {}. Who made them, and when, stays.", client.server, plan.changes);
     errln!("Backups keep their copies until they expire. If it held a credential, revoke that.");

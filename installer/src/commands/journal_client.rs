@@ -93,6 +93,11 @@ impl SelectionFlags {
         self.selection_at(Timestamp::now(), &TimeZone::system())
     }
 
+    /// Whether the selection begins a time ago, and so moves on from one command to the next.
+    pub fn is_relative(&self) -> bool {
+        self.since.as_ref().is_some_and(|since| !since.contains([':', '-']))
+    }
+
     fn selection_at(&self, now: Timestamp, zone: &TimeZone) -> Result<Selection> {
         let time = |text: &Option<String>| text.as_deref().map(|text| parse_time(text, now, zone)).transpose();
         let mut selection = Selection {

@@ -12,8 +12,8 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 use xebec_journal_core::{
     documents::{
-        Conflict, ConflictPolicy, Loss, REASON_PLAN_CHANGED, Repetition, StepAction, UNDO_PATH, UndoOptions, UndoPlan,
-        UndoRequest, UndoResponse, UndoResult,
+        Conflict, ConflictPolicy, Loss, LossReason, REASON_PLAN_CHANGED, Repetition, StepAction, UNDO_PATH,
+        UndoOptions, UndoPlan, UndoRequest, UndoResponse, UndoResult,
     },
     text::{client_text, difference_lines, user_text},
 };
@@ -82,6 +82,22 @@ impl UndoFlags {
         };
         Ok(UndoRequest { selection, options, digest: None, id: None })
     }
+
+    fn check(&self, plan: &UndoPlan) -> Result<()> {
+        ensure!(
+            plan.gaps.is_empty() || self.allow_gaps,
+            "nothing was changed: the journal has a gap, so the plan may lack changes; begin later, or give --allow-gaps"
+        );
+
+        // A command that is repeated would, once the mistake is older than its --since, find only its own first run.
+        if let Some(change) = plan.reversed_undo.filter(|_| self.yes && self.selection.is_relative()) {
+            bail!(
+                "nothing was changed: this would take back an earlier undo; to go on with that undo, give --since as a time of \
+                 day, and to take it back, give --change {change}"
+            );
+        }
+        Ok(())
+    }
 }
 
 pub(super) async fn run(flags: UndoFlags) -> Result<()> {
@@ -99,15 +115,13 @@ pub(super) async fn run(flags: UndoFlags) -> Result<()> {
         report.line("Dry run: nothing was changed.");
     }
 
+    let checked = if flags.dry_run { Ok(()) } else { flags.check(&plan) };
     if count == 0 || flags.dry_run {
-        return report.print(flags.output, Some(&UndoResponse { plan, result: None }));
+        return report.print(flags.output, Some(&UndoResponse { plan, result: None })).and(checked);
     }
     report.print(flags.output, None)?;
 
-    ensure!(
-        plan.gaps.is_empty() || flags.allow_gaps,
-        "nothing was changed: the journal has a gap, so the plan may lack changes; begin later, or give --allow-gaps"
-    );
+    checked?;
     if !flags.yes {
         confirm(&format!("Undo this through {}?", client.server))?;
     }
@@ -198,8 +212,10 @@ fn add(total: &mut UndoResult, next: UndoResult) {
 
 /// Whether a later change stays, or an object does not return.
 fn leaves_something(plan: &UndoPlan) -> bool {
+    let lacks_volume =
+        |loss: &Loss| matches!(loss.reason, LossReason::VolumeTaken { .. } | LossReason::VolumeGone { .. });
     plan.conflicts.iter().any(|conflict| !conflict.is_overwritten)
-        || plan.losses.iter().any(|loss| plan.steps.iter().all(|step| step.object != loss.object))
+        || plan.losses.iter().any(|loss| lacks_volume(loss) || plan.steps.iter().all(|step| step.object != loss.object))
 }
 
 fn counted(count: usize, noun: &str) -> String {
@@ -269,8 +285,22 @@ impl Report {
         self.losses(&plan.losses);
         let kept = plan.kept_creations.iter().map(ToString::to_string);
         self.section("Created, and kept without --delete-created:", kept);
+        self.warnings(plan);
         self.section("Gaps in the journal:", plan.gaps.iter().map(ToString::to_string));
         self.repetitions(&plan.repetitions);
+    }
+
+    fn warnings(&mut self, plan: &UndoPlan) {
+        if let Some(change) = plan.reversed_undo {
+            self.screen.line(Style::Bold, &format!("This takes back an earlier undo, change {change}."));
+        }
+        if plan.ignored.cluster_scoped > 0 {
+            let changes = counted(plan.ignored.cluster_scoped, "change");
+            let text = format!(
+                "{changes} of cluster-scoped objects by the same users; select with --user in place of --namespace"
+            );
+            self.section("Not selected:", [text]);
+        }
     }
 
     fn conflicts<'a>(&mut self, conflicts: impl Iterator<Item = &'a Conflict>) {
@@ -364,7 +394,11 @@ impl Report {
 
         let is_complete = result.failures.is_empty() && result.remaining == 0 && repetitions.is_empty();
         if is_complete {
-            let but = if leaves_something(last) { ", but for the conflicts and losses above" } else { "" };
+            let but = if leaves_something(confirmed) || leaves_something(last) {
+                ", but for the conflicts and losses above"
+            } else {
+                ""
+            };
             self.screen.line(Style::Bold, &format!("Undone{but}. Pods are left to their controllers."));
         }
         if let Some(change) = result.change {

@@ -22,9 +22,12 @@ const INVALID_SINCE_LABEL: &str = "kubernetes.io/legacy-token-invalid-since";
 const LAST_USED_LABEL: &str = "kubernetes.io/legacy-token-last-used";
 
 /// The claims of a new token. Tools such as `argocd cluster rotate-auth` find the Secret by them.
+///
+/// An RSA signature has nothing random, so without `jti` a Secret that returns after its deletion would get its revoked token again.
 pub(super) fn claims(namespace: &str, account: &ObjectName, secret: &str) -> Value {
     json!({
         "iss": ISSUER,
+        "jti": format!("{:032x}", rand::random::<u128>()),
         "sub": account::user(namespace, &account.name, &account.uid).name,
         "kubernetes.io/serviceaccount/namespace": namespace,
         "kubernetes.io/serviceaccount/secret.name": secret,
@@ -81,4 +84,15 @@ async fn record_use(objects: &Objects, secrets: &ServedResource, secret: Stored)
         objects.store.commit(&Txn { checks, puts, author: Some(own_author("update", "")), ..Txn::default() }).await?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_of_the_same_name_never_gets_the_same_token() {
+        let account = ObjectName { name: "ci".into(), uid: "1".into() };
+        assert_ne!(claims("shop", &account, "ci"), claims("shop", &account, "ci"));
+    }
 }

@@ -5,7 +5,7 @@ use http::StatusCode;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use xebec_journal_core::documents::{
-    CHANGES_PATH, ChangeList, FieldValue, OBJECT_PATH, PURGE_PATH, REASON_NO_JOURNAL, Unreadable,
+    CHANGES_PATH, ChangeList, FieldValue, OBJECT_PATH, PURGE_PATH, REASON_NO_JOURNAL, UNDO_PATH, Unreadable,
 };
 use xebec_journal_core::text::{change_lines, consequences_text, sentence};
 
@@ -59,6 +59,23 @@ impl Cluster {
         for resource in ["configmaps", "secrets"] {
             assert!(self.controller.delete(&format!("{SHOP}/{resource}")).await.0.is_success(), "{resource}");
         }
+    }
+
+    /// Removes the Namespace shop alone, and returns the ID of that change.
+    async fn remove_shop(&self) -> i64 {
+        let (_, mut namespace) = self.admin.delete(SHOP).await;
+        let id = namespace["metadata"]["resourceVersion"].as_str().expect("a version").parse().expect("a number");
+
+        namespace["spec"]["finalizers"] = json!([]);
+        assert!(self.controller.put(&format!("{SHOP}/finalize"), &namespace).await.0.is_success());
+        eventually("it is gone", async || self.admin.get(SHOP).await.0 == StatusCode::NOT_FOUND).await;
+        id
+    }
+
+    async fn restore_shop(&self, change: i64) {
+        let mut request = json!({"selection": {"change": change}});
+        request["digest"] = self.admin.post(UNDO_PATH, &request).await.1["plan"]["digest"].take();
+        eventually("it is undone", async || self.admin.post(UNDO_PATH, &request).await.0 == StatusCode::OK).await;
     }
 
     /// Lets alice read the history of the namespace shop, and list its ConfigMaps.
@@ -235,4 +252,25 @@ async fn a_server_without_a_journal_says_so() {
     let world = World::new();
     let (code, status) = world.client(&world.server().await, Some("admin")).get(CHANGES_PATH).await;
     assert_eq!((code, status["reason"].as_str()), (StatusCode::NOT_FOUND, Some(REASON_NO_JOURNAL)));
+}
+
+#[tokio::test]
+async fn a_restored_namespace_shows_its_earlier_history_unless_another_had_its_name() {
+    let cluster = Cluster::start().await;
+    cluster.admit_alice().await;
+    let seen = async || sentences(&cluster.alice, "namespace=shop&kind=configmaps").await;
+
+    cluster.restore_shop(cluster.remove_shop().await).await;
+    assert_eq!(seen().await, ["kubernetes-admin created the configmap shop/a"]);
+
+    let deletion = cluster.remove_shop().await;
+    cluster.admin.create("/api/v1/namespaces", &json!({"metadata": {"name": "shop"}})).await;
+    let theirs = json!({"metadata": {"name": "theirs"}});
+    let create = async || cluster.admin.post(&format!("{SHOP}/configmaps"), &theirs).await.0 == StatusCode::CREATED;
+    eventually("the new namespace takes objects", create).await;
+    cluster.remove_shop().await;
+    cluster.restore_shop(deletion).await;
+
+    assert_eq!(cluster.admin.get(SHOP).await.0, StatusCode::OK);
+    assert_eq!(seen().await, Vec::<String>::new());
 }

@@ -306,3 +306,51 @@ async fn only_an_administrator_undoes_and_only_what_the_confirmed_plan_selected(
     cluster.get(&format!("{MAPS}/planned")).await;
     assert_eq!(cluster.admin.get(&format!("{MAPS}/later")).await.0, StatusCode::NOT_FOUND);
 }
+
+#[tokio::test]
+async fn a_created_owner_does_not_take_the_older_objects_that_it_has_adopted() {
+    let cluster = Cluster::start().await;
+    let older = cluster.admin.create(MAPS, &map("older")).await;
+    let created: Timestamp = older["metadata"]["creationTimestamp"].as_str().unwrap().parse().unwrap();
+    eventually("a second has passed", async || Timestamp::now().as_second() > created.as_second()).await;
+
+    let selection = from_now();
+    let adopter = cluster.admin.create(MAPS, &map("adopter")).await;
+    cluster.admin.create(MAPS, &map("plain")).await;
+    let owner = json!({"apiVersion": "v1", "kind": "ConfigMap", "name": "adopter", "uid": adopter["metadata"]["uid"]});
+    cluster.controllers.merge(&format!("{MAPS}/older"), &json!({"metadata": {"ownerReferences": [owner]}})).await;
+
+    cluster.undo(&selection, json!({"deleteCreated": true})).await;
+
+    assert_eq!(cluster.get(&format!("{MAPS}/adopter")).await["metadata"]["finalizers"], json!(["orphan"]));
+    assert_eq!(cluster.admin.get(&format!("{MAPS}/plain")).await.0, StatusCode::NOT_FOUND);
+}
+
+#[tokio::test]
+async fn a_plan_names_a_claims_lost_volume_and_the_cluster_scoped_changes_that_it_leaves_out() {
+    const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
+    let cluster = Cluster::start().await;
+    let size = json!({"storage": "1Gi"});
+    let volume = json!({"metadata": {"name": "taken"}, "spec": {"accessModes": ["ReadWriteOnce"], "capacity": size,
+        "hostPath": {"path": "/data"}, "claimRef": {"namespace": "other", "name": "data", "uid": "other"}}});
+    cluster.admin.create("/api/v1/persistentvolumes", &volume).await;
+    for name in ["gone", "taken"] {
+        let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": size}, "volumeName": name});
+        cluster.admin.create(CLAIMS, &json!({"metadata": {"name": name}, "spec": spec})).await;
+        cluster.admin.merge(&format!("{CLAIMS}/{name}"), &json!({"metadata": {"finalizers": null}})).await;
+    }
+
+    let mut selection = from_now();
+    selection["namespace"] = json!("default");
+    cluster.admin.delete(CLAIMS).await;
+    cluster.admin.merge("/api/v1/persistentvolumes/taken", &json!({"metadata": {"labels": {"a": "b"}}})).await;
+
+    let plan = cluster.send(&json!({"selection": selection})).await.plan;
+
+    let reasons: Vec<LossReason> = plan.losses.into_iter().map(|loss| loss.reason).collect();
+    assert_eq!(
+        reasons,
+        [LossReason::VolumeGone { volume: "gone".into() }, LossReason::VolumeTaken { volume: "taken".into() }]
+    );
+    assert_eq!(plan.ignored.cluster_scoped, 1);
+}

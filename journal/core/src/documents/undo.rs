@@ -78,6 +78,9 @@ pub struct UndoPlan {
     pub kept_creations: Vec<ObjectRef>,
     /// The clients that have made a change again after it was undone.
     pub repetitions: Vec<Repetition>,
+    /// The first change of an earlier undo that the steps take back.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reversed_undo: Option<i64>,
     /// The gaps from the selection's beginning until now.
     pub gaps: Vec<Gap>,
 }
@@ -92,6 +95,8 @@ pub struct Ignored {
     pub earlier_deletions: usize,
     /// Deleted objects that controllers make again, such as pods.
     pub derived: usize,
+    /// Changes of cluster-scoped objects that the selection's namespace leaves out, by the users of the selected changes.
+    pub cluster_scoped: usize,
 }
 
 /// What an undo does to one object.
@@ -208,6 +213,21 @@ pub enum LossReason {
     /// A ServiceAccount, or the Secret of its token, returns with a new UID.
     #[error("it gets a new UID, so its tokens stay invalid")]
     TokensRevoked,
+    /// A ServiceAccount, or the Secret of its token, waits for a finalizer. To cancel its deletion would revive its tokens.
+    #[error("its deletion goes on, so that its tokens stay invalid; undo again when it is gone")]
+    CredentialTerminating,
+    /// A claim's volume has been bound to another claim.
+    #[error("its volume {volume} belongs to another claim now, so it returns as Lost")]
+    VolumeTaken {
+        /// Its name.
+        volume: String,
+    },
+    /// A claim's volume is gone, and the selection does not have its deletion.
+    #[error("its volume {volume} is gone, so it returns as Lost")]
+    VolumeGone {
+        /// Its name.
+        volume: String,
+    },
     /// A bootstrap token was revoked by its deletion.
     #[error("a bootstrap token stays revoked; create another")]
     BootstrapToken,

@@ -208,6 +208,9 @@ impl<'a> Case<'a> {
                 return self.leave_to_controller(live.object);
             }
             let Some(deletion) = self.deletion() else { return };
+            if kinds::is_credential(object, live.object) && !self.terms.options.keep_service_account_uids {
+                return self.decision.losses.push(LossReason::CredentialTerminating);
+            }
             base = kinds::without_deletion(object, live.object, &deletion.before, &deletion.after);
             self.decision.losses.extend(kinds::finalizers_ran(&deletion.before, Some(live.object)));
         } else if release.is_none() {

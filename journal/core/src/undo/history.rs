@@ -113,6 +113,12 @@ impl History {
         later.iter().rfind(|change| change.user().is_some_and(has_erred) && change.reverses(undo))
     }
 
+    /// The revision of the first change to take back, if an undo made it.
+    pub(super) fn reversed_undo(&self) -> Option<i64> {
+        let first = self.changes.iter().find(|change| change.is_undone())?;
+        first.is_by_undo().then_some(first.entry.revision)
+    }
+
     /// The highest generation that the key has had. Controllers ignore an object whose generation they have observed.
     pub(super) fn generation_max(&self) -> i64 {
         let versions = self.changes.iter().flat_map(|change| [&change.before, &change.after]);

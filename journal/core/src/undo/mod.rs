@@ -6,6 +6,7 @@
 //!
 //! The server decides again for each object right before its write, and commits by compare-and-set.
 
+mod adoptions;
 mod decision;
 mod digest;
 mod history;

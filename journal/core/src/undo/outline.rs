@@ -55,6 +55,7 @@ pub struct Outline {
     pub(super) is_kept_creation: bool,
     pub(super) is_derived: bool,
     pub(super) repetition: Option<Entry>,
+    pub(super) reversed_undo: Option<i64>,
 }
 
 impl Outline {
@@ -85,6 +86,7 @@ impl Outline {
             is_kept_creation: decision.is_kept_creation,
             is_derived: decision.is_derived,
             repetition: decision.repetition,
+            reversed_undo: history.reversed_undo(),
         }
     }
 

@@ -128,6 +128,9 @@ impl Plan {
 
     fn describe(&mut self, outlines: Vec<Outline>) {
         let document = &mut self.document;
+        let written = outlines.iter().filter(|outline| outline.step.is_some());
+        document.reversed_undo = written.filter_map(|outline| outline.reversed_undo).min();
+
         let mut shown: BTreeMap<String, Step> = BTreeMap::new();
         let mut bytes = 0;
         for outline in outlines {

@@ -6,6 +6,7 @@
 //!
 //! Decoding is most of an undo's work, so two filters look at the index first.
 
+use super::adoptions::Adoptions;
 use super::kinds::is_derived;
 use super::{Effect, Role, is_container};
 use crate::documents::Ignored;
@@ -48,6 +49,11 @@ pub struct Selector {
     deleted: HashSet<String>,
     /// The names of the Namespaces and CRDs whose creation is selected. Only a CRD's has a dot.
     containers: HashMap<String, Option<Entry>>,
+    adoptions: Adoptions,
+    /// The users of the selected changes.
+    users: HashSet<String>,
+    /// By user, the changes of cluster-scoped objects that only the selection's namespace leaves out.
+    cluster_scoped: HashMap<String, usize>,
     ignored: Ignored,
 }
 
@@ -65,6 +71,9 @@ impl Selector {
             namespaces: HashSet::new(),
             deleted: HashSet::new(),
             containers: HashMap::new(),
+            adoptions: Adoptions::default(),
+            users: HashSet::new(),
+            cluster_scoped: HashMap::new(),
             ignored: Ignored::default(),
         }
     }
@@ -89,10 +98,20 @@ impl Selector {
             self.note_content(entry, object);
         }
 
-        if self.keys.contains(&entry.key) || (is_named && (!is_automatic || self.is_explicit())) {
+        if !is_automatic {
+            self.note_cluster_scoped(entry, object);
+        }
+
+        self.may_undo(entry, object) || (entry.action == Action::Update && self.adoptions.are_possible())
+    }
+
+    /// Whether a change may be undone, or bears on one that is.
+    fn may_undo(&self, entry: &Entry, object: &ObjectRef) -> bool {
+        if self.keys.contains(&entry.key) || (self.names(entry, object) && (!is_automatic(entry) || self.is_explicit()))
+        {
             return true;
         }
-        if is_pod {
+        if object.is("", "pods") {
             return may_delete(entry) && self.namespaces.contains(&object.namespace);
         }
         may_delete(entry) || undo_of(entry).is_some() || is_container(object) || is_volume(object)
@@ -107,6 +126,13 @@ impl Selector {
         before: Option<&Value>,
         after: Option<&Value>,
     ) -> Option<(Effect, Role)> {
+        if let Some(after) = after {
+            self.adoptions.note_dependent(after);
+        }
+        if !self.may_undo(entry, object) {
+            return None;
+        }
+
         let facts = Facts::of(before, after);
         let root = self.causes.trace(entry, object, &facts);
         let is_release =
@@ -143,12 +169,18 @@ impl Selector {
 
         if role == Role::Selected {
             self.selected.insert(entry.revision);
+            self.users.extend(entry.author.as_ref().map(|author| author.user.clone()));
         }
         if role != Role::Other {
             self.keys.insert(entry.key.clone());
             self.namespaces.insert(object.scope().to_owned());
         }
-        self.keys.contains(&entry.key).then_some((effect, role))
+
+        let is_kept = self.keys.contains(&entry.key);
+        if let Some(created) = after.filter(|_| is_kept && effect == Effect::Appeared) {
+            self.adoptions.note_creation(created);
+        }
+        is_kept.then_some((effect, role))
     }
 
     /// The revisions of the selected changes.
@@ -158,7 +190,13 @@ impl Selector {
 
     /// What the selection names, and is not undone.
     pub fn ignored(&self) -> Ignored {
-        self.ignored
+        let cluster_scoped = self.users.iter().filter_map(|user| self.cluster_scoped.get(user)).sum();
+        Ignored { cluster_scoped, ..self.ignored }
+    }
+
+    /// Whether the created object with this UID has dependents that are older than it.
+    pub fn has_adopted(&self, uid: &str) -> bool {
+        self.adoptions.has_adopted(uid)
     }
 
     /// See [`super::History::later_content`].
@@ -207,6 +245,22 @@ impl Selector {
 
     fn is_explicit(&self) -> bool {
         self.selection.change.is_some() || self.selection.user.is_some()
+    }
+
+    /// A Helm release or a manifest may have ClusterRoles, CRDs and webhooks beside its namespace's objects.
+    fn note_cluster_scoped(&mut self, entry: &Entry, object: &ObjectRef) {
+        let Selection { namespace, kind, name, change, .. } = &self.selection;
+        let is_whole_namespace = namespace.is_some() && kind.is_none() && name.is_none() && change.is_none();
+        let is_in_time = entry.revision <= self.horizon && self.selection.bounds().contains(entry);
+
+        if is_whole_namespace
+            && is_in_time
+            && object.scope().is_empty()
+            && undo_of(entry).is_none()
+            && let Some(author) = &entry.author
+        {
+            *self.cluster_scoped.entry(author.user.clone()).or_default() += 1;
+        }
     }
 
     fn note_content(&mut self, entry: &Entry, object: &ObjectRef) {

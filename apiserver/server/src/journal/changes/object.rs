@@ -39,7 +39,7 @@ pub async fn object(
     // Only a reader is told whether the resource exists.
     let is_namespace = resource.as_ref().is_ok_and(|resource| resource.prefix == objects.path("namespaces/"));
     let scope = if is_namespace { Some(query.name.as_str()) } else { query.namespace.as_deref() };
-    let viewer = Viewer::admit(objects, authorizer, user, scope).await?;
+    let viewer = Viewer::admit(journal, authorizer, user, scope).await?;
 
     let key = resource?.key(query.namespace.as_deref(), &query.name)?;
     let object = resources.object(&key).ok_or_else(|| Status::bad_request("the journal has no such resource"))?;

@@ -37,7 +37,7 @@ pub async fn list(
     user: &User,
     query: ChangesQuery,
 ) -> Result<ChangeList, Status> {
-    let viewer = Viewer::admit(&journal.objects, authorizer, user, query.selection.namespace.as_deref()).await?;
+    let viewer = Viewer::admit(journal, authorizer, user, query.selection.namespace.as_deref()).await?;
     let start = query.next.as_deref().map_or(Ok(Position::NEWEST), Position::parse)?;
     let resources = Resources::now(&journal.objects).await;
     let prefix = key_prefix(&resources, &query.selection)?;

@@ -1,19 +1,22 @@
 //! What one user may see of the journal. The same test decides on changes, on their causes, and on what is counted.
 
 use crate::authz::Authorizer;
-use crate::journal::{check_reader, may_list};
-use crate::objects::Objects;
-use jiff::Timestamp;
+use crate::journal::{Journal, check_reader, may_list};
+use crate::objects::decode_stored;
+use jiff::{SignedDuration, Timestamp};
 use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::runtime::Handle;
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::User;
 use xebec_apiserver_core::rbac::Attributes;
-use xebec_journal_core::{Entry, ObjectRef, may_delete};
+use xebec_journal_core::{Action, Bounds, Entry, ObjectRef, may_delete, undo_of};
+use xebec_journal_disk::Direction;
 
 /// Decisions of the authorizer that one request keeps.
 const DECISIONS_MAX: usize = 10_000;
+/// From a `creationTimestamp`, which is in whole seconds, to the commit. No namespace is deleted and created again in less.
+const CREATION_MAX: SignedDuration = SignedDuration::from_secs(3);
 
 /// A user who may read the history that a request is about.
 pub(super) struct Viewer {
@@ -32,7 +35,7 @@ pub(super) struct Viewer {
 impl Viewer {
     /// 403 unless the user may read the history of `namespace`, or with `None` that of the whole cluster.
     pub async fn admit(
-        objects: &Objects,
+        journal: &Journal,
         authorizer: &Arc<Authorizer>,
         user: &User,
         namespace: Option<&str>,
@@ -41,7 +44,7 @@ impl Viewer {
         let is_cluster_wide = namespace.is_none() || is_allowed(check_reader(authorizer, user, None).await)?;
 
         let since = match namespace {
-            Some(namespace) if !is_cluster_wide => creation_of(objects, namespace).await?,
+            Some(namespace) if !is_cluster_wide => beginning_of(journal, namespace).await?,
             _ => None,
         };
         Ok(Self {
@@ -97,9 +100,34 @@ fn is_allowed(checked: Result<(), Status>) -> Result<bool, Status> {
     }
 }
 
-async fn creation_of(objects: &Objects, namespace: &str) -> Result<Option<Timestamp>, Status> {
-    let stored = objects.get(objects.served("", "namespaces")?, "", namespace).await?;
-    Ok(stored.and_then(|stored| meta::creation_timestamp(&stored.object)?.parse().ok()))
+/// Since when the namespace's name has been this one's: its creation, or else the undo that brought it back after another had the name.
+async fn beginning_of(journal: &Journal, namespace: &str) -> Result<Option<Timestamp>, Status> {
+    let objects = &journal.objects;
+    let served = objects.served("", "namespaces")?;
+    let key = objects.key(served, "", namespace);
+    let (Some(kv), _) = objects.store.get(&key).await? else { return Ok(None) };
+    let (live, _) = decode_stored(served, &kv.value)?;
+    let Some(created) = meta::creation_timestamp(&live).and_then(|time| time.parse::<Timestamp>().ok()) else {
+        return Ok(None);
+    };
+
+    let revision = kv.create_revision;
+    let view = journal.catch_up().await?;
+    let beginning = view.read(move |reader| {
+        let creations = |bounds| {
+            reader
+                .scan(bounds, Direction::NewestFirst)
+                .filter(|entry| entry.key == key && entry.action == Action::Create)
+        };
+        let restored = creations(Bounds::revisions(revision, revision)).find(|entry| undo_of(entry).is_some())?;
+
+        // The first creation is the namespace's own, unless it is older than the journal.
+        let earlier = Bounds { since: Some(created), last_revision: Some(revision - 1), ..Bounds::default() };
+        let others: Vec<Entry> = creations(earlier).take(2).collect();
+        let is_own = |entry: &Entry| entry.time.duration_since(created) < CREATION_MAX;
+        (others.len() > 1 || !others.iter().all(is_own)).then_some(restored.time)
+    });
+    Ok(Some(beginning.await?.unwrap_or(created)))
 }
 
 #[cfg(test)]

@@ -5,10 +5,16 @@ use super::progress::Progress;
 use crate::request::ResourceRequest;
 use crate::storage::{Cause, delete_object};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::request::{DeleteOptions, Propagation, Verb};
 use xebec_journal_core::documents::StepAction;
 use xebec_journal_core::undo::{PlannedStep, is_container};
+
+/// Time for the garbage collector to orphan the dependents of an object that is in the way.
+const ORPHANING_MAX: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Undo<'_> {
     /// An ordinary deletion, with finalizers. Only the built-in plugins admit it, which protect the system's namespaces.
@@ -50,19 +56,35 @@ impl Undo<'_> {
             client: Some(Arc::clone(&self.author)),
             ..self.pipeline.own_request(&served, Verb::Delete, &step.object.namespace, name)
         };
+        let orphans = self.gathered.selector.has_adopted(&uid);
         let options = DeleteOptions {
             uid: Some(uid),
             resource_version: Some(revision.to_string()),
-            propagation: Some(Propagation::Background),
+            propagation: Some(if orphans { Propagation::Orphan } else { Propagation::Background }),
             ..DeleteOptions::default()
         };
 
         match Box::pin(delete_object(self.pipeline, &request, name, &options, &Cause::Request)).await {
-            Ok(_) => progress.done(step),
+            Ok(_) => {
+                progress.done(step);
+                if orphans && step.changes_plan {
+                    self.wait_until_vacant(&step.key).await?;
+                }
+            }
             // The next plan shows what has become of it.
             Err(status) if matches!(status.code, 404 | 409) => {}
             Err(status) if matches!(status.code, 429 | 503 | 504) => return Err(status),
             Err(status) => progress.fail(step, &status.message),
+        }
+        Ok(())
+    }
+
+    /// The next plan reports a key that is still in use.
+    async fn wait_until_vacant(&self, key: &str) -> Result<(), Status> {
+        let deadline = Instant::now() + ORPHANING_MAX;
+        let store = &self.pipeline.objects.store;
+        while Instant::now() < deadline && store.get_encrypted(&[key]).await?.pop().flatten().is_some() {
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }

@@ -68,6 +68,11 @@ impl Gathered {
         self.changes.keys().map(String::as_str).collect()
     }
 
+    /// Whether this is one of [`Self::keys`].
+    pub(super) fn has(&self, key: &str) -> bool {
+        self.changes.contains_key(key)
+    }
+
     /// Whether the change of this revision has been read.
     pub(super) fn has_read(&self, revision: i64) -> bool {
         self.next_revision.is_some_and(|next| revision < next)

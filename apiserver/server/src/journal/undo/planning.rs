@@ -57,7 +57,8 @@ impl Undo<'_> {
             let stored = self.pipeline.objects.store.get_encrypted(keys).await?;
             for (key, stored) in keys.iter().zip(stored) {
                 let case = self.case(key, stored).await?;
-                let taken = self.taken_addresses(&case).await?;
+                let mut taken = self.taken_addresses(&case).await?;
+                taken.extend(self.lost_volume(&case).await?);
 
                 let mut outline = Outline::of(&case.history, case.decision);
                 outline.losses.extend(taken);
@@ -91,6 +92,26 @@ impl Undo<'_> {
 
         let mut service = write.edited.as_ref().unwrap_or(&write.base).clone();
         give_up_taken(&self.pipeline.allocator, &self.pipeline.objects, &mut service, case.live.as_ref()).await
+    }
+
+    /// Why a claim that returns does not get its volume. A volume that is gone and has a history says so itself.
+    async fn lost_volume(&self, case: &Case) -> Result<Option<LossReason>, Status> {
+        let restore = case.decision.write.as_ref().filter(|write| write.action == StepAction::Restore);
+        let Some(claim) = restore.map(|write| &write.base) else { return Ok(None) };
+        let volume = meta::str_at(claim, &["spec", "volumeName"]).to_owned();
+        if !case.history.object.is("", "persistentvolumeclaims") || volume.is_empty() {
+            return Ok(None);
+        }
+
+        let objects = &self.pipeline.objects;
+        let served = objects.served("", "persistentvolumes")?;
+        let Some(live) = objects.get(served, "", &volume).await? else {
+            let has_history = self.gathered.has(&objects.key(served, "", &volume));
+            return Ok((!has_history).then_some(LossReason::VolumeGone { volume }));
+        };
+
+        let holder = meta::str_at(&live.object, &["spec", "claimRef", "uid"]);
+        Ok((!holder.is_empty() && holder != meta::uid(claim)).then_some(LossReason::VolumeTaken { volume }))
     }
 
     async fn is_present(&self, need: &Need) -> Result<bool, Status> {

@@ -428,3 +428,29 @@ fn objects_that_own_each_other_return_together() {
     let groups: Vec<usize> = cluster.plan(&selection, PLAIN).steps.iter().map(|step| step.group).collect();
     assert_eq!(groups, [0, 0]);
 }
+
+#[test]
+fn a_terminating_account_is_not_kept_with_its_revoked_tokens() {
+    let mut cluster = shop("local.xebec.io");
+    let selection = cluster.selection_from_now();
+    cluster.mark("bob", ACCOUNT);
+
+    let plan = cluster.plan(&selection, PLAIN).document;
+    assert_eq!((steps(&plan), losses(&plan)), (vec![], vec![LossReason::CredentialTerminating]));
+
+    let keeping = UndoOptions { keep_service_account_uids: true, ..PLAIN };
+    assert_eq!(steps(&cluster.undo(&selection, keeping)), ["CancelDeletion serviceaccounts"]);
+}
+
+#[test]
+fn a_plan_names_the_undo_that_it_takes_back() {
+    let mut cluster = shop("local.xebec.io");
+    let with_mistake = cluster.selection_from_now();
+    cluster.set("bob", MAP, "data a", "2");
+    let without_mistake = cluster.selection_from_now();
+
+    assert_eq!(cluster.undo(&with_mistake, PLAIN).reversed_undo, None);
+
+    assert_eq!(cluster.plan(&with_mistake, PLAIN).document.reversed_undo, None);
+    assert_eq!(cluster.plan(&without_mistake, PLAIN).document.reversed_undo, Some(cluster.revision()));
+}
