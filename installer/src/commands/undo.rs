@@ -89,6 +89,13 @@ impl UndoFlags {
             "nothing was changed: the journal has a gap, so the plan may lack changes; begin later, or give --allow-gaps"
         );
 
+        // A finished undo that is run again finds its objects unchanged.
+        if plan.steps.is_empty() && plan.steps_omitted + plan.unchanged == 0 {
+            ensure!(!leaves_something(plan), "nothing could be undone");
+            let is_empty = plan.kept_creations.is_empty() && plan.ignored.derived == 0;
+            ensure!(!(is_empty && self.selection.is_one_change()), "the journal has no such change to undo");
+        }
+
         // A command that is repeated would, once the mistake is older than its --since, find only its own first run.
         if let Some(change) = plan.reversed_undo.filter(|_| self.yes && self.selection.is_relative()) {
             bail!(
@@ -107,6 +114,11 @@ pub(super) async fn run(flags: UndoFlags) -> Result<()> {
 
     let screen = if flags.output.is_json() { Screen::new(false) } else { Screen::of_stdout() };
     let mut report = Report { screen, zone: TimeZone::system() };
+    // With its date: a time of day that is still ahead is yesterday's.
+    if let Some(since) = request.selection.since {
+        let since = since.to_zoned(report.zone.clone());
+        report.line(&format!("Selected since {}.", since.strftime("%F %T %Z")));
+    }
     report.plan(&plan);
     let count = plan.steps.len() + plan.steps_omitted;
     if count == 0 {
@@ -285,6 +297,8 @@ impl Report {
         self.losses(&plan.losses);
         let kept = plan.kept_creations.iter().map(ToString::to_string);
         self.section("Created, and kept without --delete-created:", kept);
+        let restored = plan.restored_creations.iter().map(ToString::to_string);
+        self.section("Created and deleted within the selection, and restored without --delete-created:", restored);
         self.warnings(plan);
         self.section("Gaps in the journal:", plan.gaps.iter().map(ToString::to_string));
         self.repetitions(&plan.repetitions);

@@ -95,7 +95,8 @@ impl Resources {
         let is_meant = |served: &ServedResource| {
             let api = &served.api;
             let mut names = [&api.plural, &api.singular, &api.kind].into_iter().chain(&api.short_names);
-            group.is_none_or(|group| group == api.group) && names.any(|other| other.eq_ignore_ascii_case(name))
+            group.is_none_or(|group| group == api.group || without_version(group) == api.group)
+                && names.any(|other| other.eq_ignore_ascii_case(name))
         };
         let rank = |served: &ServedResource| (served.descriptor.custom.is_some(), !served.api.group.is_empty());
 
@@ -120,6 +121,20 @@ impl Resources {
             },
         }
     }
+}
+
+/// kubectl also takes `deployments.v1.apps`. The journal has one history for all versions.
+fn without_version(group: &str) -> &str {
+    match group.split_once('.') {
+        Some((version, rest)) if is_version(version) => rest,
+        _ => group,
+    }
+}
+
+/// As `v1` or `v2beta1`.
+fn is_version(text: &str) -> bool {
+    let numbers = text.strip_prefix('v').unwrap_or_default().replacen("alpha", "", 1).replacen("beta", "", 1);
+    !numbers.is_empty() && numbers.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 #[cfg(test)]
@@ -165,5 +180,10 @@ mod tests {
         for (kind, namespace) in [("widgets", None), ("pods", None), ("nodes", Some("shop")), ("pods", Some("a/b"))] {
             assert_eq!(key(kind, namespace), None, "{kind}");
         }
+    }
+
+    #[test]
+    fn a_resource_may_be_named_with_its_version() {
+        assert_eq!(resources().find("deployments.v1.apps").unwrap().prefix, "/registry/deployments/");
     }
 }

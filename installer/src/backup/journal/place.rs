@@ -89,6 +89,13 @@ impl Place {
         }
     }
 
+    /// Whether the folder is known to be gone, as after a mount came back empty. A bucket's credentials may not allow a look.
+    pub async fn is_missing(&self) -> Result<bool> {
+        let Kind::Directory { path, turn } = &self.kind else { return Ok(false) };
+        let dir = path.join(&self.folder);
+        self.call(turn, TIMEOUT, move || Ok(!dir.try_exists()?)).await
+    }
+
     /// The files whose names sort behind `start`.
     pub async fn list(&self, start: Option<&str>) -> Result<Vec<Name>> {
         let paths = match &self.kind {

@@ -2,7 +2,7 @@
 //!
 //! A round writes one file if there are new changes, and nothing otherwise. Each file begins right behind the previous one.
 //! Consecutive small files are a run, which is written once more as one file when it ends; the retention then deletes its parts.
-//! Nothing here reads or lists the place, which the credentials may not allow. The cursor is saved at the end of each run, so
+//! Nothing here reads or lists a bucket, which the credentials may not allow. The cursor is saved at the end of each run, so
 //! after a restart the first file repeats the run that was interrupted.
 //!
 //! At a gap in the journal it waits: for the API server to fill the gap, or for an archive that is later than the gap.
@@ -102,6 +102,12 @@ impl<'a> Shipper<'a> {
     ) -> Result<Round> {
         let base = base.filter(|base| base.store_id == self.store_id);
         self.archive_bytes = base.map_or(self.archive_bytes, |base| base.bytes);
+        if self.cursor.as_ref().is_some_and(|cursor| cursor.has_file) && self.place.is_missing().await? {
+            tracing::warn!(place = self.place.label, "the journal's backup is gone; copying it again");
+            self.cursor = None;
+            self.run = None;
+            self.source = Source::new(self.machine, self.store_id);
+        }
         if self.cursor.is_none() {
             let Some(base) = base else { return Ok(Round::NeedsArchive(0)) };
             self.cursor = self.begin(&base).await?;

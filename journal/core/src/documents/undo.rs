@@ -76,6 +76,8 @@ pub struct UndoPlan {
     pub losses: Vec<Loss>,
     /// The created objects that stay, since their deletion was not asked for.
     pub kept_creations: Vec<ObjectRef>,
+    /// The objects that were both created and deleted within the selection, and return for the same reason.
+    pub restored_creations: Vec<ObjectRef>,
     /// The clients that have made a change again after it was undone.
     pub repetitions: Vec<Repetition>,
     /// The first change of an earlier undo that the steps take back.
@@ -228,6 +230,9 @@ pub enum LossReason {
         /// Its name.
         volume: String,
     },
+    /// No undo makes a volume's data deletable.
+    #[error("its reclaim policy stays Retain, so that its data is safe; change that by hand")]
+    VolumeRetained,
     /// A bootstrap token was revoked by its deletion.
     #[error("a bootstrap token stays revoked; create another")]
     BootstrapToken,

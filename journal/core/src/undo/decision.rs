@@ -21,6 +21,8 @@ use crate::{Entry, Scope, differences, get};
 use serde_json::Value;
 use xebec_api::meta;
 
+const RECLAIM_POLICY: [&str; 2] = ["spec", "persistentVolumeReclaimPolicy"];
+
 /// What the user has asked for, and has seen.
 #[derive(Clone, Copy, Debug)]
 pub struct Terms {
@@ -66,6 +68,8 @@ pub struct Decision {
     pub new_uid: Option<String>,
     /// Whether its creation is selected, and it stays.
     pub is_kept_creation: bool,
+    /// Whether it did not exist when the selection began.
+    pub is_created: bool,
     /// Whether it is gone, and left to its controller.
     pub is_derived: bool,
     /// The change that has reversed its last undo.
@@ -132,6 +136,7 @@ impl<'a> Case<'a> {
 
         let readable = || undone().filter(|change| change.unreadable.is_none());
         if readable().next().is_some_and(|first| first.effect == Effect::Appeared) {
+            self.decision.is_created = true;
             let created = live.filter(|live| !is_terminating(live.object));
             match created {
                 Some(live) if deletes => return self.delete(live),
@@ -303,8 +308,9 @@ impl<'a> Case<'a> {
             if is_selected && self.terms.options.delete_created {
                 return self.may_delete(other);
             }
-            self.decision.is_kept_creation |= is_selected;
-            return self.overrides(creation.map(|change| &change.entry));
+            let is_overwritten = self.overrides(creation.map(|change| &change.entry));
+            self.decision.is_kept_creation = (self.decision.is_kept_creation || is_selected) && !is_overwritten;
+            return is_overwritten;
         }
 
         let edited = kinds::carry_over(object, &revert(&self.edits(), old, Winner::LaterChange), other.object);
@@ -396,6 +402,13 @@ impl<'a> Case<'a> {
             if is_overwritten {
                 reverted = overwritten;
             }
+        }
+
+        // The volume may be released by now, or by this very undo, and would then lose its data.
+        let policy = |volume: &Value| meta::str_at(volume, &RECLAIM_POLICY).to_owned();
+        if is_volume(&history.object) && policy(current) == "Retain" && policy(&reverted) != "Retain" {
+            meta::set(&mut reverted, &RECLAIM_POLICY, "Retain".into());
+            self.decision.losses.push(LossReason::VolumeRetained);
         }
         is_edited(current, &reverted).then_some(reverted)
     }

@@ -93,7 +93,8 @@ pub struct History {
     pub is_custom: bool,
     /// Oldest first.
     pub changes: Vec<Change>,
-    /// For a Namespace or a CRD whose creation is selected: a creation or an edit inside it that is not.
+    /// For an object whose creation is selected: a change that is not, of what its deletion would take along. That is a creation or
+    /// an edit inside a Namespace or a CRD, or a person's of a dependent.
     pub later_content: Option<Entry>,
 }
 

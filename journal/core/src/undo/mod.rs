@@ -6,8 +6,8 @@
 //!
 //! The server decides again for each object right before its write, and commits by compare-and-set.
 
-mod adoptions;
 mod decision;
+mod dependents;
 mod digest;
 mod history;
 mod kinds;

@@ -134,6 +134,10 @@ impl Plan {
         let mut shown: BTreeMap<String, Step> = BTreeMap::new();
         let mut bytes = 0;
         for outline in outlines {
+            if outline.is_created && outline.returns() {
+                document.restored_creations.push(outline.object.clone());
+            }
+
             let Outline { key, object, step, conflict, losses, repetition, .. } = outline;
             if outline.is_derived {
                 document.ignored.derived += 1;

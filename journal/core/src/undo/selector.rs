@@ -6,7 +6,7 @@
 //!
 //! Decoding is most of an undo's work, so two filters look at the index first.
 
-use super::adoptions::Adoptions;
+use super::dependents::Dependents;
 use super::kinds::is_derived;
 use super::{Effect, Role, is_container};
 use crate::documents::Ignored;
@@ -49,7 +49,7 @@ pub struct Selector {
     deleted: HashSet<String>,
     /// The names of the Namespaces and CRDs whose creation is selected. Only a CRD's has a dot.
     containers: HashMap<String, Option<Entry>>,
-    adoptions: Adoptions,
+    dependents: Dependents,
     /// The users of the selected changes.
     users: HashSet<String>,
     /// By user, the changes of cluster-scoped objects that only the selection's namespace leaves out.
@@ -71,7 +71,7 @@ impl Selector {
             namespaces: HashSet::new(),
             deleted: HashSet::new(),
             containers: HashMap::new(),
-            adoptions: Adoptions::default(),
+            dependents: Dependents::default(),
             users: HashSet::new(),
             cluster_scoped: HashMap::new(),
             ignored: Ignored::default(),
@@ -102,7 +102,8 @@ impl Selector {
             self.note_cluster_scoped(entry, object);
         }
 
-        self.may_undo(entry, object) || (entry.action == Action::Update && self.adoptions.are_possible())
+        let may_set_owner = entry.action == Action::Update || is_person(entry.author.as_deref());
+        self.may_undo(entry, object) || (may_set_owner && self.dependents.are_possible())
     }
 
     /// Whether a change may be undone, or bears on one that is.
@@ -127,7 +128,9 @@ impl Selector {
         after: Option<&Value>,
     ) -> Option<(Effect, Role)> {
         if let Some(after) = after {
-            self.adoptions.note_dependent(after);
+            let is_by_person = is_person(entry.author.as_deref()) && undo_of(entry).is_none() && !may_delete(entry);
+            let is_foreign = is_by_person && !self.names(entry, object);
+            self.dependents.note(after, is_foreign.then_some(entry));
         }
         if !self.may_undo(entry, object) {
             return None;
@@ -178,7 +181,7 @@ impl Selector {
 
         let is_kept = self.keys.contains(&entry.key);
         if let Some(created) = after.filter(|_| is_kept && effect == Effect::Appeared) {
-            self.adoptions.note_creation(created);
+            self.dependents.note_creation(&entry.key, created);
         }
         is_kept.then_some((effect, role))
     }
@@ -196,12 +199,13 @@ impl Selector {
 
     /// Whether the created object with this UID has dependents that are older than it.
     pub fn has_adopted(&self, uid: &str) -> bool {
-        self.adoptions.has_adopted(uid)
+        self.dependents.has_adopted(uid)
     }
 
     /// See [`super::History::later_content`].
-    pub fn later_content(&self, object: &ObjectRef) -> Option<Entry> {
-        if is_container(object) { self.containers.get(&object.name)?.clone() } else { None }
+    pub fn later_content(&self, key: &str, object: &ObjectRef) -> Option<Entry> {
+        let inside = self.containers.get(&object.name).filter(|_| is_container(object)).and_then(Option::as_ref);
+        inside.into_iter().chain(self.dependents.foreign_change(key)).max_by_key(|entry| entry.revision).cloned()
     }
 
     fn role(&self, entry: &Entry, object: &ObjectRef, facts: &Facts, effect: Effect, root: Option<&Root>) -> Role {

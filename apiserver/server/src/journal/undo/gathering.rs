@@ -215,7 +215,7 @@ impl Undo<'_> {
         Ok(History {
             key: key.to_owned(),
             is_custom: self.built_in(key).is_none(),
-            later_content: self.gathered.selector.later_content(&object),
+            later_content: self.gathered.selector.later_content(key, &object),
             object,
             changes,
         })

@@ -109,7 +109,7 @@ impl Cluster {
 
         let history = |(key, changes): (String, Vec<Change>)| {
             let object = object_of(&key);
-            let later_content = selector.later_content(&object);
+            let later_content = selector.later_content(&key, &object);
             History { is_custom: object.group == "example.com", key, object, changes, later_content }
         };
         let histories = changes.into_iter().map(history).collect();

@@ -454,3 +454,41 @@ fn a_plan_names_the_undo_that_it_takes_back() {
     assert_eq!(cluster.plan(&with_mistake, PLAIN).document.reversed_undo, None);
     assert_eq!(cluster.plan(&without_mistake, PLAIN).document.reversed_undo, Some(cluster.revision()));
 }
+
+#[test]
+fn no_undo_makes_a_retained_volume_deletable() {
+    let mut cluster = shop("local.xebec.io");
+    let selection = cluster.selection_from_now();
+    cluster.set("bob", VOLUME, "spec persistentVolumeReclaimPolicy", "Retain");
+    cluster.set("bob", VOLUME, "metadata labels moved", "true");
+
+    assert_eq!(losses(&cluster.undo(&selection, PLAIN)), [LossReason::VolumeRetained]);
+
+    let volume = cluster.get(VOLUME);
+    assert_eq!(volume["spec"]["persistentVolumeReclaimPolicy"], "Retain");
+    assert!(volume["metadata"]["labels"]["moved"].is_null());
+}
+
+#[test]
+fn a_created_owner_does_not_take_what_a_person_has_given_it_since() {
+    let mut cluster = Cluster::default();
+    let selection = Selection { user: Some("bob".into()), ..cluster.selection_from_now() };
+    cluster.create("bob", WEB, json!({}));
+    cluster.create(CONTROLLERS, REPLICAS, owned_by(WEB));
+    assert_eq!(steps(&cluster.plan(&selection, DELETE_CREATED).document), ["Delete deployments"]);
+
+    cluster.create("alice", SECRET, owned_by(WEB));
+
+    let plan = cluster.plan(&selection, DELETE_CREATED).document;
+    assert_eq!((plan.steps.len(), plan.conflicts[0].change), (0, Some(cluster.revision())));
+}
+
+#[test]
+fn a_plan_names_what_returns_although_it_is_younger_than_the_selection() {
+    let mut cluster = Cluster::default();
+    let selection = cluster.selection_from_now();
+    cluster.create("bob", "clusterrolebindings.rbac.authorization.k8s.io//guest", json!({}));
+    cluster.remove("bob", "clusterrolebindings.rbac.authorization.k8s.io//guest");
+
+    assert_eq!(cluster.plan(&selection, PLAIN).document.restored_creations[0].name, "guest");
+}
