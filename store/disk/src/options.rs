@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use rocksdb::{
-    BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DataBlockIndexType, Env, WriteBufferManager,
+    BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DataBlockIndexType, WriteBufferManager,
 };
 
 use crate::compaction_listener::{self, CompactionListener};
@@ -82,7 +82,8 @@ const TABLE_RATE_PERIOD_MICROS: i64 = 4_000;
 const FLUSHES_FIRST: i32 = 10;
 
 /// RocksDB's background threads: a quarter for flushes, the rest for compactions. With one compaction thread, a long
-/// compaction of the values starved the small column families until they stalled all writes.
+/// compaction of the values starved the small column families until they stalled all writes. They keep the normal CPU
+/// priority: at a lower one they starve on a busy machine, and RocksDB then stops all writes until level 0 has shrunk.
 const BACKGROUND_JOBS_MAX: i32 = 4;
 
 /// The number and size of RocksDB's info log files.
@@ -210,11 +211,6 @@ pub(crate) fn database_options(create: bool, keyspace: &Options) -> rocksdb::Opt
     options.set_bytes_per_sync(TABLE_PIECE_BYTES);
     options.set_compaction_readahead_size(MERGE_READ_BYTES);
     options.set_auto_tuned_ratelimiter(TABLE_BYTES_PER_SECOND_MAX, TABLE_RATE_PERIOD_MICROS, FLUSHES_FIRST);
-
-    // Compactions can wait and writes cannot, so compactions run at low CPU priority. Flushes keep theirs.
-    let mut environment = Env::new().expect("RocksDB's default environment is always available");
-    environment.lower_thread_pool_cpu_priority();
-    options.set_env(&environment);
 
     options.set_keep_log_file_num(INFO_LOG_FILES_MAX);
     options.set_max_log_file_size(INFO_LOG_FILE_BYTES_MAX);
