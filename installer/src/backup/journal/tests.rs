@@ -537,3 +537,19 @@ fn a_target_is_a_time_or_latest() {
     assert_eq!(Target::parse("1970-01-01T00:00:05Z"), Ok(Target::Time(at(5))));
     assert!(Target::parse("soon").unwrap_err().ends_with("or `latest`"));
 }
+
+#[tokio::test]
+async fn a_directory_that_has_lost_the_copy_gets_it_again() {
+    let master = Master::new();
+    let mut store = Store::new(&master);
+    let mut shipper = master.shipper(&master.directory);
+    store.put("a");
+    shipper.round(base(1), no_store).await.unwrap();
+
+    fs::remove_dir_all(master.directory.location()).unwrap();
+    store.put("b");
+    shipper.round(base(1), no_store).await.unwrap();
+
+    master.restore(&store, 1, Target::Time(at(store.revision))).await.unwrap();
+    assert_eq!(master.restored(), store.states[&store.revision]);
+}
