@@ -64,7 +64,7 @@ async fn main() -> Result<()> {
     };
     let result = tokio::select! {
         result = run => result,
-        interrupted = tokio::signal::ctrl_c() => return Ok(interrupted?),
+        _ = tokio::signal::ctrl_c() => anyhow::bail!("interrupted"),
     };
 
     dir.disable_cleanup(result.is_err());
