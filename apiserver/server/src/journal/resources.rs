@@ -113,7 +113,10 @@ impl Resources {
             [(prefix, served), ..] => {
                 Ok(Resource { prefix: prefix.clone(), is_namespaced: Some(served.api.namespaced) })
             }
-            [] => match group.filter(|group| group.contains('.') && !name.is_empty() && !text.contains('/')) {
+            [] => match group
+                .map(without_version)
+                .filter(|group| group.contains('.') && !name.is_empty() && !text.contains('/'))
+            {
                 Some(group) => Ok(Resource { prefix: format!("{}{group}/{name}/", self.prefix), is_namespaced: None }),
                 None => Err(Status::bad_request(format!(
                     "there is no resource {text:?}; if its CRD was deleted, give its plural and group, as widgets.example.com"

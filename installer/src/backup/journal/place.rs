@@ -78,6 +78,16 @@ impl Place {
         format!("{}/{}", self.label, self.folder)
     }
 
+    /// Tells it from any other place. Two services may have buckets of one name.
+    pub fn identity(&self) -> String {
+        match &self.kind {
+            Kind::Bucket { settings: S3 { endpoint: Some(endpoint), .. }, .. } => {
+                format!("{} at {endpoint}", self.location())
+            }
+            _ => self.location(),
+        }
+    }
+
     /// The files beside the folder, among which the archives are.
     pub async fn archives(&self) -> Result<Vec<PathBuf>> {
         match &self.kind {

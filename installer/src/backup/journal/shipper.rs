@@ -81,7 +81,7 @@ impl<'a> Shipper<'a> {
             place,
             store_id,
             source: Source::new(machine, store_id),
-            cursor: saved.filter(|cursor| cursor.place == place.location() && cursor.store_id == store_id),
+            cursor: saved.filter(|cursor| cursor.place == place.identity() && cursor.store_id == store_id),
             run: None,
             run_started: Instant::now(),
             recorded: None,
@@ -173,7 +173,7 @@ impl<'a> Shipper<'a> {
         let revision = if is_young { base.revision.min(span.first_revision - 1) } else { base.revision };
 
         Ok(Some(Cursor {
-            place: self.place.location(),
+            place: self.place.identity(),
             store_id: self.store_id,
             shipped: revision,
             seen: revision,

@@ -230,6 +230,14 @@ pub enum LossReason {
         /// Its name.
         volume: String,
     },
+    /// A created object is not deleted, since an older volume would go with it.
+    #[error(
+        "it stays, since the older volume {volume} would be deleted with it; set that volume's reclaim policy to Retain, and undo again"
+    )]
+    HoldsOlderVolume {
+        /// Its name.
+        volume: String,
+    },
     /// No undo makes a volume's data deletable.
     #[error("its reclaim policy stays Retain, so that its data is safe; change that by hand")]
     VolumeRetained,

@@ -21,8 +21,6 @@ use crate::{Entry, Scope, differences, get};
 use serde_json::Value;
 use xebec_api::meta;
 
-const RECLAIM_POLICY: [&str; 2] = ["spec", "persistentVolumeReclaimPolicy"];
-
 /// What the user has asked for, and has seen.
 #[derive(Clone, Copy, Debug)]
 pub struct Terms {
@@ -258,6 +256,9 @@ impl<'a> Case<'a> {
         self.decision.new_uid = (meta::uid(&base) != original.uid()).then(|| meta::uid(&base).to_owned());
         self.decision.losses.extend(kinds::finalizers_ran(&base, None));
         kinds::prepare_restore(object, &mut base);
+        if let Some(began) = self.history.namespace_deletion.filter(|_| object.is("batch", "jobs")) {
+            kinds::forget_failure(&mut base, began);
+        }
 
         let release = self.release(&base);
         self.revive(StepAction::Restore, base, release, deletion.entry.revision);
@@ -304,6 +305,9 @@ impl<'a> Case<'a> {
         let creation = history.last(Effect::Appeared, |change| change.uid() == meta::uid(other.object));
         let is_as_good = creation.is_some_and(Change::is_by_control_plane) && !object.is("", "persistentvolumeclaims");
         if !is_as_good && !is_container(object) {
+            if self.holds_older_volume() {
+                return false;
+            }
             let is_selected = creation.is_some_and(|change| change.role == Role::Selected);
             if is_selected && self.terms.options.delete_created {
                 return self.may_delete(other);
@@ -329,7 +333,7 @@ impl<'a> Case<'a> {
         let history = self.history;
         let creation = history.last(Effect::Appeared, |change| change.uid() == meta::uid(live.object));
         let is_allowed = match creation {
-            Some(creation) if creation.role == Role::Selected => self.may_delete(live),
+            Some(creation) if creation.role == Role::Selected => !self.holds_older_volume() && self.may_delete(live),
             // The object of the selected creation is gone.
             _ => false,
         };
@@ -338,6 +342,13 @@ impl<'a> Case<'a> {
             let base = live.object.clone();
             self.decision.write = Some(Write { action: StepAction::Delete, base, edited: None, replaces: None });
         }
+    }
+
+    /// No option lets an undo destroy data that is older than the object which it deletes.
+    fn holds_older_volume(&mut self) -> bool {
+        let Some(volume) = self.history.older_volume.clone() else { return false };
+        self.decision.losses.push(LossReason::HoldsOlderVolume { volume });
+        true
     }
 
     /// Whether nobody else has edited a created object, or created or edited anything in it.
@@ -405,9 +416,8 @@ impl<'a> Case<'a> {
         }
 
         // The volume may be released by now, or by this very undo, and would then lose its data.
-        let policy = |volume: &Value| meta::str_at(volume, &RECLAIM_POLICY).to_owned();
-        if is_volume(&history.object) && policy(current) == "Retain" && policy(&reverted) != "Retain" {
-            meta::set(&mut reverted, &RECLAIM_POLICY, "Retain".into());
+        if is_volume(&history.object) && kinds::is_retained(current) && !kinds::is_retained(&reverted) {
+            meta::set(&mut reverted, &kinds::RECLAIM_POLICY, "Retain".into());
             self.decision.losses.push(LossReason::VolumeRetained);
         }
         is_edited(current, &reverted).then_some(reverted)

@@ -2,6 +2,7 @@
 
 use crate::documents::Unreadable;
 use crate::{Entry, ObjectRef, Scope, differences, get, is_control_plane, undo_of};
+use jiff::Timestamp;
 use serde_json::Value;
 use xebec_api::meta;
 
@@ -94,8 +95,12 @@ pub struct History {
     /// Oldest first.
     pub changes: Vec<Change>,
     /// For an object whose creation is selected: a change that is not, of what its deletion would take along. That is a creation or
-    /// an edit inside a Namespace or a CRD, or a person's of a dependent.
+    /// an edit inside a Namespace or a CRD, or a change of a dependent.
     pub later_content: Option<Entry>,
+    /// A volume that is older than the object now under the key, and would be deleted with it.
+    pub older_volume: Option<String>,
+    /// When the deletion of its namespace began, if that is undone.
+    pub namespace_deletion: Option<Timestamp>,
 }
 
 impl History {

@@ -3,6 +3,7 @@
 use super::selector::{is_released, is_volume};
 use crate::ObjectRef;
 use crate::documents::LossReason;
+use jiff::Timestamp;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
@@ -108,9 +109,16 @@ pub(super) fn obstacle(
     Some(LossReason::VolumeDeleted { driver: driver.to_owned() })
 }
 
+pub(super) const RECLAIM_POLICY: [&str; 2] = ["spec", "persistentVolumeReclaimPolicy"];
+
+/// Whether a volume keeps its data when it is released.
+pub(super) fn is_retained(volume: &Value) -> bool {
+    meta::str_at(volume, &RECLAIM_POLICY) == "Retain"
+}
+
 /// Who deletes a volume's data once it is released.
 fn deleter(volume: &Value) -> Option<&str> {
-    if meta::str_at(volume, &["spec", "persistentVolumeReclaimPolicy"]) != "Delete" {
+    if meta::str_at(volume, &RECLAIM_POLICY) != "Delete" {
         return None;
     }
     let driver = meta::get(volume, &["spec", "csi", "driver"]).and_then(Value::as_str);
@@ -154,6 +162,22 @@ pub(super) fn prepare_restore(object: &ObjectRef, value: &mut Value) {
         }
         ("", "persistentvolumeclaims") => drop_scaled_down_owner(value),
         _ => {}
+    }
+}
+
+/// A namespace's pods are deleted first, and a Job counts them as failed. One that has failed since that deletion `began` runs again.
+pub(super) fn forget_failure(job: &mut Value, began: Timestamp) {
+    let is_caused = |condition: &Value| {
+        let time = meta::str_at(condition, &["lastTransitionTime"]).parse::<Timestamp>();
+        time.is_ok_and(|time| time.as_second() >= began.as_second())
+    };
+    let is_failure = |condition: &&Value| matches!(meta::str_at(condition, &["type"]), "Failed" | "FailureTarget");
+
+    let failures: Vec<&Value> = meta::list_at(job, &["status", "conditions"]).iter().filter(is_failure).collect();
+    if !failures.is_empty() && failures.into_iter().all(is_caused) {
+        for field in ["conditions", "failed", "failedIndexes", "uncountedTerminatedPods"] {
+            meta::remove(job, &["status", field]);
+        }
     }
 }
 

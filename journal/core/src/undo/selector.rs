@@ -7,11 +7,12 @@
 //! Decoding is most of an undo's work, so two filters look at the index first.
 
 use super::dependents::Dependents;
-use super::kinds::is_derived;
-use super::{Effect, Role, is_container};
+use super::kinds::{CRD_GROUP, is_derived};
+use super::{Change, Effect, History, Role, is_container};
 use crate::documents::Ignored;
 use crate::{Action, Causes, Entry, Facts, ObjectRef, Root, Selection};
 use crate::{is_control_plane, is_person, may_delete, undo_of};
+use jiff::Timestamp;
 use serde_json::Value;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use xebec_api::meta;
@@ -21,9 +22,10 @@ use xebec_api::typed::volume::CLAIM_GONE_SINCE;
 pub fn may_concern(selection: &Selection, entry: &Entry, object: &ObjectRef) -> bool {
     // An IPAddress is written with its Service, and a Lease's renewals are not recorded.
     let is_bookkeeping = object.is("networking.k8s.io", "ipaddresses") || object.is("coordination.k8s.io", "leases");
-    let is_status = entry.author.as_ref().is_some_and(|author| author.subresource == "status");
+    // Only a custom resource can be pruned, and its group has a dot.
+    let is_mere_status = is_status(entry) && !is_volume(object) && !object.group.contains('.');
     let is_pods_start = object.is("", "pods") && is_automatic(entry) && !may_delete(entry);
-    if entry.action == Action::Purge || is_bookkeeping || is_pods_start || (is_status && !is_volume(object)) {
+    if entry.action == Action::Purge || is_bookkeeping || is_pods_start || is_mere_status {
         return false;
     }
 
@@ -50,6 +52,10 @@ pub struct Selector {
     /// The names of the Namespaces and CRDs whose creation is selected. Only a CRD's has a dot.
     containers: HashMap<String, Option<Entry>>,
     dependents: Dependents,
+    /// When each undone deletion of a Namespace began.
+    namespace_deletions: HashMap<String, Timestamp>,
+    /// The names of the CRDs that were edited. A write of the status may then have pruned an object's other fields.
+    edited_definitions: HashSet<String>,
     /// The users of the selected changes.
     users: HashSet<String>,
     /// By user, the changes of cluster-scoped objects that only the selection's namespace leaves out.
@@ -72,6 +78,8 @@ impl Selector {
             deleted: HashSet::new(),
             containers: HashMap::new(),
             dependents: Dependents::default(),
+            namespace_deletions: HashMap::new(),
+            edited_definitions: HashSet::new(),
             users: HashSet::new(),
             cluster_scoped: HashMap::new(),
             ignored: Ignored::default(),
@@ -82,6 +90,11 @@ impl Selector {
     pub fn wants(&mut self, entry: &Entry, object: &ObjectRef) -> bool {
         if self.selection.change == Some(entry.revision) {
             self.undo = undo_of(entry).map(str::to_owned);
+        }
+
+        if is_status(entry) && !is_volume(object) {
+            let is_picked = self.selection.change == Some(entry.revision);
+            return is_picked || self.edited_definitions.contains(&object.qualified_resource());
         }
 
         let is_named = self.names(entry, object);
@@ -102,8 +115,7 @@ impl Selector {
             self.note_cluster_scoped(entry, object);
         }
 
-        let may_set_owner = entry.action == Action::Update || is_person(entry.author.as_deref());
-        self.may_undo(entry, object) || (may_set_owner && self.dependents.are_possible())
+        self.may_undo(entry, object) || self.dependents.are_possible()
     }
 
     /// Whether a change may be undone, or bears on one that is.
@@ -130,7 +142,7 @@ impl Selector {
         if let Some(after) = after {
             let is_by_person = is_person(entry.author.as_deref()) && undo_of(entry).is_none() && !may_delete(entry);
             let is_foreign = is_by_person && !self.names(entry, object);
-            self.dependents.note(after, is_foreign.then_some(entry));
+            self.dependents.note(entry, object, before, after, is_foreign);
         }
         if !self.may_undo(entry, object) {
             return None;
@@ -146,6 +158,9 @@ impl Selector {
         match effect {
             Effect::Disappeared if role != Role::Other && !facts.uid.is_empty() => {
                 self.deleted.insert(facts.uid);
+                if object.is("", "namespaces") {
+                    self.namespace_deletions.insert(object.name.clone(), entry.time);
+                }
 
                 // Most of what a large deletion takes along needs no history.
                 let is_made_again = |old: &Value| {
@@ -159,6 +174,9 @@ impl Selector {
             // It only follows the claim that the undo has brought back.
             Effect::Edited if is_volume(object) && undo_of(entry).is_some() && before.is_some_and(has_lost_claim) => {
                 return None;
+            }
+            Effect::Edited if object.is(CRD_GROUP, "customresourcedefinitions") => {
+                self.edited_definitions.insert(object.name.clone());
             }
             Effect::Appeared => {
                 self.deleted.remove(&facts.uid);
@@ -181,7 +199,7 @@ impl Selector {
 
         let is_kept = self.keys.contains(&entry.key);
         if let Some(created) = after.filter(|_| is_kept && effect == Effect::Appeared) {
-            self.dependents.note_creation(&entry.key, created);
+            self.dependents.note_creation(entry, created);
         }
         is_kept.then_some((effect, role))
     }
@@ -202,10 +220,20 @@ impl Selector {
         self.dependents.has_adopted(uid)
     }
 
-    /// See [`super::History::later_content`].
-    pub fn later_content(&self, key: &str, object: &ObjectRef) -> Option<Entry> {
-        let inside = self.containers.get(&object.name).filter(|_| is_container(object)).and_then(Option::as_ref);
-        inside.into_iter().chain(self.dependents.foreign_change(key)).max_by_key(|entry| entry.revision).cloned()
+    /// The history of a key, from the changes that [`Self::observe`] has kept.
+    pub fn history(&self, key: String, object: ObjectRef, is_custom: bool, changes: Vec<Change>) -> History {
+        let inside = self.containers.get(&object.name).filter(|_| is_container(&object)).and_then(Option::as_ref);
+        let later_content = inside.into_iter().chain(self.dependents.conflict(&key)).max_by_key(|entry| entry.revision);
+
+        History {
+            later_content: later_content.cloned(),
+            older_volume: self.dependents.older_volume(&key, &object).map(str::to_owned),
+            namespace_deletion: self.namespace_deletions.get(&object.namespace).copied(),
+            key,
+            object,
+            is_custom,
+            changes,
+        }
     }
 
     fn role(&self, entry: &Entry, object: &ObjectRef, facts: &Facts, effect: Effect, root: Option<&Root>) -> Role {
@@ -287,6 +315,10 @@ fn effect_of(entry: &Entry, facts: &Facts) -> Option<Effect> {
         (Action::Update, false) if !facts.is_incidental => Effect::Edited,
         (Action::Update | Action::Purge, _) => return None,
     })
+}
+
+fn is_status(entry: &Entry) -> bool {
+    entry.author.as_ref().is_some_and(|author| author.subresource == "status")
 }
 
 fn is_automatic(entry: &Entry) -> bool {

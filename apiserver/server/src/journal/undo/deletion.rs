@@ -12,8 +12,8 @@ use xebec_apiserver_core::request::{DeleteOptions, Propagation, Verb};
 use xebec_journal_core::documents::StepAction;
 use xebec_journal_core::undo::{PlannedStep, is_container};
 
-/// Time for the garbage collector to orphan the dependents of an object that is in the way.
-const ORPHANING_MAX: Duration = Duration::from_secs(10);
+/// Time for the controllers to remove their finalizers from an object that is in the way.
+const FINALIZING_MAX: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Undo<'_> {
@@ -67,7 +67,7 @@ impl Undo<'_> {
         match Box::pin(delete_object(self.pipeline, &request, name, &options, &Cause::Request)).await {
             Ok(_) => {
                 progress.done(step);
-                if orphans && step.changes_plan {
+                if step.changes_plan {
                     self.wait_until_vacant(&step.key).await?;
                 }
             }
@@ -81,7 +81,7 @@ impl Undo<'_> {
 
     /// The next plan reports a key that is still in use.
     async fn wait_until_vacant(&self, key: &str) -> Result<(), Status> {
-        let deadline = Instant::now() + ORPHANING_MAX;
+        let deadline = Instant::now() + FINALIZING_MAX;
         let store = &self.pipeline.objects.store;
         while Instant::now() < deadline && store.get_encrypted(&[key]).await?.pop().flatten().is_some() {
             sleep(POLL_INTERVAL).await;

@@ -212,12 +212,6 @@ impl Undo<'_> {
             }
         }
 
-        Ok(History {
-            key: key.to_owned(),
-            is_custom: self.built_in(key).is_none(),
-            later_content: self.gathered.selector.later_content(key, &object),
-            object,
-            changes,
-        })
+        Ok(self.gathered.selector.history(key.to_owned(), object, self.built_in(key).is_none(), changes))
     }
 }

@@ -109,8 +109,8 @@ impl Cluster {
 
         let history = |(key, changes): (String, Vec<Change>)| {
             let object = object_of(&key);
-            let later_content = selector.later_content(&key, &object);
-            History { is_custom: object.group == "example.com", key, object, changes, later_content }
+            let is_custom = object.group == "example.com";
+            selector.history(key, object, is_custom, changes)
         };
         let histories = changes.into_iter().map(history).collect();
         (histories, selector)

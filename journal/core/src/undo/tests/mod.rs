@@ -492,3 +492,61 @@ fn a_plan_names_what_returns_although_it_is_younger_than_the_selection() {
 
     assert_eq!(cluster.plan(&selection, PLAIN).document.restored_creations[0].name, "guest");
 }
+
+/// The objects of this journal are written in the first seconds of 1970.
+fn of_long_ago(mut object: Value) -> Value {
+    object["metadata"]["creationTimestamp"] = json!("1970-01-01T00:00:00Z");
+    object
+}
+
+#[test]
+fn an_adoption_below_a_created_object_is_a_conflict() {
+    const WIDGET: &str = "widgets.example.com/shop/db";
+    const SET: &str = "statefulsets.apps/shop/db";
+    let mut cluster = Cluster::default();
+    cluster.create("alice", CLAIM, of_long_ago(json!({})));
+    let selection = Selection { user: Some("bob".into()), ..cluster.selection_from_now() };
+
+    cluster.create("bob", WIDGET, json!({}));
+    cluster.create(ARGO, SET, owned_by(WIDGET));
+    cluster.set(CONTROLLERS, CLAIM, "metadata ownerReferences", json!([{"uid": SET}]));
+
+    let plan = cluster.plan(&selection, DELETE_CREATED).document;
+    assert_eq!((plan.steps.len(), plan.conflicts[0].change), (0, Some(cluster.revision())));
+}
+
+#[test]
+fn a_created_claim_and_its_namespace_stay_while_an_older_volume_would_go_with_them() {
+    let mut cluster = Cluster::default();
+    cluster.create("alice", VOLUME, of_long_ago(json!({"spec": {"persistentVolumeReclaimPolicy": "Delete"}})));
+    let selection = Selection { user: Some("bob".into()), ..cluster.selection_from_now() };
+    cluster.create("bob", SHOP, json!({}));
+    cluster.create("bob", CLAIM, json!({}));
+    cluster.set(CONTROLLERS, VOLUME, "spec claimRef", json!({"namespace": "shop", "name": "data", "uid": CLAIM}));
+
+    let forced = UndoOptions { delete_created: true, ..OVERWRITE };
+    let plan = cluster.plan(&selection, forced).document;
+    assert!(plan.steps.is_empty());
+    assert_eq!(losses(&plan), vec![LossReason::HoldsOlderVolume { volume: "v".into() }; 2]);
+
+    cluster.set("alice", VOLUME, "spec persistentVolumeReclaimPolicy", "Retain");
+    assert_eq!(cluster.plan(&selection, forced).document.steps.len(), 2);
+}
+
+#[test]
+fn a_job_that_its_namespaces_deletion_made_fail_runs_again_and_no_other() {
+    let failed_at =
+        |time: &str| json!({"status": {"failed": 1, "conditions": [{"type": "Failed", "lastTransitionTime": time}]}});
+    let mut cluster = shop("local.xebec.io");
+    cluster.create("alice", "jobs.batch/shop/earlier", failed_at("1970-01-01T00:00:00Z"));
+    cluster.create("alice", "jobs.batch/shop/running", failed_at("1970-01-01T01:00:00Z"));
+    let selection = cluster.selection_from_now();
+
+    cluster.mark("bob", SHOP);
+    cluster.remove(CONTROLLERS, "jobs.batch/shop/earlier");
+    cluster.remove(CONTROLLERS, "jobs.batch/shop/running");
+    cluster.undo(&selection, PLAIN);
+
+    assert_eq!(cluster.get("jobs.batch/shop/earlier")["status"]["failed"], 1);
+    assert_eq!(cluster.get("jobs.batch/shop/running")["status"], json!({}));
+}
