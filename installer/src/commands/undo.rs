@@ -97,7 +97,10 @@ impl UndoFlags {
         }
 
         // A command that is repeated would, once the mistake is older than its --since, find only its own first run.
-        if let Some(change) = plan.reversed_undo.filter(|_| self.yes && self.selection.is_relative()) {
+        if let Some(change) = plan.reversed_undo
+            && self.yes
+            && self.selection.is_relative()
+        {
             bail!(
                 "nothing was changed: this would take back an earlier undo; to go on with that undo, give --since as a time of \
                  day, and to take it back, give --change {change}"

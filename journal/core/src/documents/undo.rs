@@ -248,7 +248,7 @@ pub enum LossReason {
     #[error("only its agent can register a Node; undo again afterwards, for its labels")]
     NodeNotRegistered,
     /// A Namespace or a CRD was created again. To delete it would delete its contents.
-    #[error("it was created again with another UID; that one stays, and whoever uses it gets the old contents")]
+    #[error("it was created again with another UID; that one stays, and the deleted objects are restored into it")]
     CreatedAgain,
     /// Another object of its name waits for finalizers.
     #[error("another object of its name is being deleted; undo again when that is gone")]

@@ -256,7 +256,9 @@ impl<'a> Case<'a> {
         self.decision.new_uid = (meta::uid(&base) != original.uid()).then(|| meta::uid(&base).to_owned());
         self.decision.losses.extend(kinds::finalizers_ran(&base, None));
         kinds::prepare_restore(object, &mut base);
-        if let Some(began) = self.history.namespace_deletion.filter(|_| object.is("batch", "jobs")) {
+        if let Some(began) = self.history.namespace_deletion
+            && object.is("batch", "jobs")
+        {
             kinds::forget_failure(&mut base, began);
         }
 

@@ -51,7 +51,10 @@ impl Dependents {
     pub(super) fn note_creation(&mut self, entry: &Entry, object: &Value) {
         let root_uid = meta::uid(object).to_owned();
         let is_restored = undo_of(entry).is_some();
-        let second = created_second(object).filter(|_| !is_restored).unwrap_or(entry.time.as_second());
+        let second = match created_second(object) {
+            Some(created) if !is_restored => created,
+            _ => entry.time.as_second(),
+        };
         self.created.insert(root_uid.clone(), Created { root_key: entry.key.clone(), root_uid, second, is_restored });
     }
 

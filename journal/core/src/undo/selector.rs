@@ -198,7 +198,10 @@ impl Selector {
         }
 
         let is_kept = self.keys.contains(&entry.key);
-        if let Some(created) = after.filter(|_| is_kept && effect == Effect::Appeared) {
+        if let Some(created) = after
+            && is_kept
+            && effect == Effect::Appeared
+        {
             self.dependents.note_creation(entry, created);
         }
         is_kept.then_some((effect, role))
@@ -222,7 +225,8 @@ impl Selector {
 
     /// The history of a key, from the changes that [`Self::observe`] has kept.
     pub fn history(&self, key: String, object: ObjectRef, is_custom: bool, changes: Vec<Change>) -> History {
-        let inside = self.containers.get(&object.name).filter(|_| is_container(&object)).and_then(Option::as_ref);
+        let inside =
+            if is_container(&object) { self.containers.get(&object.name).and_then(Option::as_ref) } else { None };
         let later_content = inside.into_iter().chain(self.dependents.conflict(&key)).max_by_key(|entry| entry.revision);
 
         History {
