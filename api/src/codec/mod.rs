@@ -10,6 +10,7 @@ mod base64;
 mod budget;
 mod canonical;
 mod census;
+mod decoded_size;
 pub mod envelope;
 mod error;
 mod json;
@@ -27,6 +28,7 @@ mod wire;
 pub use budget::Budget;
 pub use canonical::{canonicalize, decode_owned, decode_owned_within};
 pub use census::Census;
+pub use decoded_size::decoded_size;
 pub use envelope::{
     CONTENT_TYPE_PROTOBUF, MAGIC, Unknown, append_write_nonce, decode_any, decode_envelope, decode_watch_event,
     encode_envelope, encode_list, encode_watch_event, set_resource_version, wrap,

@@ -17,6 +17,13 @@ use crate::release::Release;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TypeId(u32);
 
+impl TypeId {
+    /// Its place in [`Schema::types`].
+    pub(crate) fn index(self) -> usize {
+        self.0 as usize
+    }
+}
+
 /// A scalar, by its Go type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Scalar {
@@ -217,7 +224,7 @@ impl Schema {
     /// The type at a place.
     #[inline]
     pub fn get(&self, id: TypeId) -> &Type {
-        &self.types[id.0 as usize]
+        &self.types[id.index()]
     }
 
     /// The type of this name (`core.v1.Container`).

@@ -17,6 +17,7 @@ mod protocol;
 mod proxying;
 mod security;
 mod silence;
+mod space;
 mod strictness;
 mod traces;
 mod undo;

@@ -14,6 +14,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
+use xebec_apiserver_core::space::RECENT_PERIOD;
 
 /// Interval of compactions.
 const INTERVAL: Duration = Duration::from_secs(150);
@@ -30,13 +31,27 @@ const RETAINED_EARLY: Duration = Duration::from_secs(10);
 
 /// Compacts for ever.
 pub async fn compact(pipeline: Arc<Pipeline>, journal: Option<Arc<Journal>>) {
-    tokio::join!(compact_in_turns(&pipeline), compact_while_short(&pipeline, journal.as_deref()));
+    tokio::join!(
+        compact_in_turns(&pipeline),
+        compact_while_short(&pipeline, journal.as_deref()),
+        age_recent_writes(&pipeline)
+    );
+}
+
+async fn age_recent_writes(pipeline: &Pipeline) {
+    let mut ticks = crate::ticks::interval(RECENT_PERIOD);
+    loop {
+        ticks.tick().await;
+        pipeline.space.ledger().end_period();
+    }
 }
 
 async fn compact_while_short(pipeline: &Pipeline, journal: Option<&Journal>) {
     let store = &pipeline.objects.store;
     let mut compacted = 0;
     let mut compacted_at = Instant::now();
+    // The store's revision when the ledger was last told of a compaction.
+    let mut noted = 0;
     let mut revisions = RecentRevisions::default();
     loop {
         sleep(POLL_INTERVAL_MIN).await;
@@ -56,9 +71,12 @@ async fn compact_while_short(pipeline: &Pipeline, journal: Option<&Journal>) {
         };
 
         match result {
-            Some(Ok(revision)) => {
-                (compacted, compacted_at) = (revision, Instant::now());
-                pipeline.space.ledger().note_compaction();
+            Some(Ok(reached)) => {
+                (compacted, compacted_at) = (reached, Instant::now());
+                if compacted >= noted {
+                    noted = revision;
+                    pipeline.space.ledger().note_compaction();
+                }
                 continue;
             }
             Some(Err(error)) => tracing::warn!(%error, "failed to compact the store, which is short of space"),

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use xebec_apiserver_core::space::NamespaceUsage;
+use xebec_apiserver_core::space::{NamespaceUsage, Size};
 use xebec_metrics::Gauge;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -45,8 +45,8 @@ pub async fn count_namespace_sizes(pipeline: Arc<Pipeline>) {
         let needs_count = pipeline.space.ledger().needs_count();
         if was_deleted || counted_at.elapsed() >= if needs_count { pause } else { INTERVAL_MAX } {
             let started = Instant::now();
-            match stored_bytes(&pipeline.objects).await {
-                Ok(stored) => pipeline.space.ledger().set_stored(stored),
+            match count(&pipeline.objects).await {
+                Ok(sizes) => pipeline.space.ledger().set_objects(sizes),
                 Err(error) => tracing::warn!(%error, "failed to count the namespaces' bytes; retrying"),
             }
             counted_at = Instant::now();
@@ -61,7 +61,7 @@ pub async fn count_namespace_sizes(pipeline: Arc<Pipeline>) {
 
 /// The ledger knows nothing of deletions through another server, and would refuse other namespaces for bytes that are gone.
 fn is_large_one_missing(largest: &[NamespaceUsage], exists: impl Fn(&str) -> bool) -> bool {
-    largest.iter().any(|usage| usage.stored_bytes >= LARGE_NAMESPACE_BYTES && !exists(&usage.name))
+    largest.iter().any(|usage| usage.memory_bytes >= LARGE_NAMESPACE_BYTES && !exists(&usage.name))
 }
 
 fn may_exist(objects: &Objects, namespace: &str) -> bool {
@@ -71,8 +71,8 @@ fn may_exist(objects: &Objects, namespace: &str) -> bool {
 }
 
 /// By namespace; objects without one have the empty name.
-async fn stored_bytes(objects: &Objects) -> Result<HashMap<String, u64>, StoreError> {
-    let mut by_namespace = HashMap::<String, u64>::new();
+async fn count(objects: &Objects) -> Result<HashMap<String, Size>, StoreError> {
+    let mut by_namespace = HashMap::<String, Size>::new();
     for (prefix, served) in objects.stored_resources() {
         let end = prefix_end(prefix.as_bytes());
         let mut start = prefix.clone().into_bytes();
@@ -81,7 +81,9 @@ async fn stored_bytes(objects: &Objects) -> Result<HashMap<String, u64>, StoreEr
             for kv in &page.kvs {
                 let key = String::from_utf8_lossy(&kv.key[prefix.len()..]);
                 let namespace = key.split_once('/').filter(|_| served.descriptor.namespaced).unwrap_or_default().0;
-                *by_namespace.entry(namespace.to_owned()).or_default() += kv.value.len() as u64;
+                let size = by_namespace.entry(namespace.to_owned()).or_default();
+                *size += Size::of(&kv.value);
+                size.stored_bytes += kv.key.len() as u64;
             }
 
             match page.kvs.last() {
@@ -110,12 +112,7 @@ mod tests {
 
     #[test]
     fn only_the_deletion_of_a_large_namespace_is_worth_a_count() {
-        let usage = |name: &str, stored_bytes| NamespaceUsage {
-            name: name.to_owned(),
-            stored_bytes,
-            rewritten_bytes: 0,
-            is_refused: false,
-        };
+        let usage = |name: &str, memory_bytes| NamespaceUsage { name: name.into(), memory_bytes, ..Default::default() };
         let largest = [usage("large", LARGE_NAMESPACE_BYTES), usage("small", 1_000)];
 
         assert!(is_large_one_missing(&largest, |name| name != "large"));

@@ -17,6 +17,7 @@ use xebec_api::{Status, codec, meta};
 use xebec_apiserver_core::admission::{Operation, Options};
 use xebec_apiserver_core::registry::{ResourceDescriptor, check_update_preconditions, deletion};
 use xebec_apiserver_core::request::WriteOptions;
+use xebec_apiserver_core::space::Write as Sizes;
 use xebec_apiserver_core::subresource;
 use xebec_failpoints::{Failpoint, is_enabled};
 
@@ -51,7 +52,7 @@ struct Write {
     object: WrittenObject,
     /// The revision of an object that the transaction deletes. As upstream, ending a deletion makes no new version.
     last_revision: Option<i64>,
-    sizes: xebec_apiserver_core::space::Write,
+    sizes: Sizes,
     allocations: Allocations,
     _charges: Charges,
 }
@@ -141,11 +142,10 @@ async fn decide(
         encoded = whole;
     }
 
-    let sizes = space::write(stored.bytes.len(), if removes { 0 } else { encoded.len() });
     let is_pod_status = served.descriptor.is("", "Pod") && request.info.subresource == "status";
-    if !space::is_part_of_deletion(old, &new, sizes, is_pod_status) {
-        pipeline.space.admit(request, sizes)?;
-    }
+    let mut sizes = Sizes::between(&stored.bytes, if removes { &[] } else { &encoded });
+    sizes.is_deletion_step = space::is_deletion_step(old, &new, is_pod_status);
+    pipeline.space.admit(request, sizes).await?;
 
     let mut txn = compare_and_set(request, &stored, (!removes).then_some(&encoded[..]));
     allocations.join(&mut txn)?;

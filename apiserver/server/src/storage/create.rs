@@ -2,7 +2,6 @@
 
 use super::commit::{Commit, commit};
 use super::quota::Charges;
-use super::space;
 use super::{Pipeline, Written, WrittenObject};
 use crate::admission::Admission;
 use crate::freshness::announce_change;
@@ -13,6 +12,7 @@ use serde_json::{Map, Value};
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::admission::{Operation, Options};
 use xebec_apiserver_core::request::WriteOptions;
+use xebec_apiserver_core::space::Write;
 
 /// Attempts at a generated name.
 const NAME_ATTEMPTS_MAX: u64 = 8;
@@ -156,8 +156,8 @@ async fn insert(
 
         let key = objects.key(served, namespace, name);
         let encoded = objects.encode(served, &new).await?;
-        let sizes = space::write(0, encoded.len());
-        pipeline.space.admit(request, sizes)?;
+        let sizes = Write::between(&[], &encoded);
+        pipeline.space.admit(request, sizes).await?;
 
         let object = WrittenObject::new(served, objects.as_read(served, new, &encoded).await?, &encoded);
         let mut txn = Txn {

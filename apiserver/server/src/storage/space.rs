@@ -3,26 +3,26 @@
 use crate::request::ResourceRequest;
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::Value;
+use std::time::Duration;
 use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::SYSTEM_MASTERS;
 use xebec_apiserver_core::space::{Ledger, Write};
+
+/// How long a step of a deletion waits for space. The ledger forgets a namespace's writes sooner, and a request may take longer.
+const DELETION_WAIT_MAX: Duration = Duration::from_secs(30);
+const DELETION_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 pub struct Space {
     ledger: Mutex<Ledger>,
     measurement_needed: Notify,
 }
 
-/// A write of one object, by its stored sizes. There are 0 bytes where there is no object.
-pub(super) fn write(old_bytes: usize, new_bytes: usize) -> Write {
-    Write { old_bytes: old_bytes as u64, new_bytes: new_bytes as u64 }
-}
-
-/// Whether a deletion may depend on this update, which is then never refused. A kubelet reports a pod's end before it removes it.
-pub(super) fn is_part_of_deletion(old: &Value, new: &Value, sizes: Write, is_pod_status: bool) -> bool {
+/// Whether a deletion may depend on this update. A kubelet reports a pod's end before it removes it.
+pub(super) fn is_deletion_step(old: &Value, new: &Value, is_pod_status: bool) -> bool {
     let removes_finalizer = || meta::finalizers(new).len() < meta::finalizers(old).len();
-    meta::deletion_timestamp(old).is_some()
-        && (sizes.new_bytes <= sizes.old_bytes || is_pod_status || removes_finalizer())
+    meta::deletion_timestamp(old).is_some() && (is_pod_status || removes_finalizer())
 }
 
 impl Space {
@@ -42,12 +42,19 @@ impl Space {
         self.measurement_needed.notified().await;
     }
 
-    /// An administrator is never refused: the repair, or a migration of the objects, may need writes.
-    pub(super) fn admit(&self, request: &ResourceRequest, write: Write) -> Result<(), Status> {
-        if request.ctx.user.in_group(SYSTEM_MASTERS) {
-            return Ok(());
+    /// A step of a deletion waits where another write is refused. An administrator is never refused: the repair, or a migration of
+    /// the objects, may need writes.
+    pub(super) async fn admit(&self, request: &ResourceRequest, write: Write) -> Result<(), Status> {
+        let mut first_refusal = None;
+        loop {
+            let Err(refusal) = self.ledger().admit(namespace(request), write) else { return Ok(()) };
+
+            let waited = first_refusal.get_or_insert_with(Instant::now).elapsed();
+            if !write.is_deletion_step || waited >= DELETION_WAIT_MAX {
+                return if request.ctx.user.in_group(SYSTEM_MASTERS) { Ok(()) } else { Err(refusal) };
+            }
+            sleep(DELETION_RETRY_INTERVAL).await;
         }
-        self.ledger().admit(namespace(request), write)
     }
 
     pub(super) fn record(&self, request: &ResourceRequest, write: Write) {
@@ -70,16 +77,14 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_terminating_object_grows_unchecked_only_for_its_deletion() {
+    fn only_what_a_deletion_waits_for_is_a_step_of_it() {
         let time = "2026-01-01T00:00:00Z";
         let object = |finalizers: &[&str]| json!({"metadata": {"deletionTimestamp": time, "finalizers": finalizers}});
         let old = object(&["a", "b"]);
-        let growth = write(1_000, 1_000_000);
 
-        assert!(!is_part_of_deletion(&old, &old, growth, false));
-        assert!(is_part_of_deletion(&old, &old, growth, true));
-        assert!(is_part_of_deletion(&old, &object(&["a"]), growth, false));
-        assert!(is_part_of_deletion(&old, &old, write(1_000_000, 1_000_000), false));
-        assert!(!is_part_of_deletion(&json!({}), &json!({}), growth, true));
+        assert!(is_deletion_step(&old, &old, true));
+        assert!(is_deletion_step(&old, &object(&["a"]), false));
+        assert!(!is_deletion_step(&old, &old, false));
+        assert!(!is_deletion_step(&json!({}), &json!({}), true));
     }
 }

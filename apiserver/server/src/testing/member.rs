@@ -23,11 +23,11 @@ pub struct TestStore {
 
 impl TestStore {
     /// Starts a member whose clients connect to this loopback port.
-    pub fn start(port: u16) -> Self {
+    pub fn start(port: u16, more_flags: &[&str]) -> Self {
         let ports = xebec_machine::free_ports(2);
         let [member, peer] = [ports[0], ports[1]].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let arguments = [
+        let mut arguments = vec![
             "--name=test".to_owned(),
             format!("--data-dir={}", directory.path().join("store").display()),
             format!("--listen-client-urls=http://{member}"),
@@ -36,7 +36,8 @@ impl TestStore {
             format!("--initial-advertise-peer-urls=http://{peer}"),
             format!("--initial-cluster=test=http://{peer}"),
         ];
-        let flags = xebec_store::Flags::read(arguments.to_vec(), std::iter::empty()).expect("valid flags");
+        arguments.extend(more_flags.iter().map(|flag| (*flag).to_owned()));
+        let flags = xebec_store::Flags::read(arguments, std::iter::empty()).expect("valid flags");
 
         let paused = watch::Sender::new(false);
         let stop = CancellationToken::new();

@@ -26,7 +26,7 @@ impl RunningStore {
     /// Starts one, and a client of it.
     pub(crate) async fn start() -> (Self, Arc<Store>) {
         let port = xebec_machine::free_ports(1)[0];
-        let member = TestStore::start(port);
+        let member = TestStore::start(port, &[]);
         let running = Self { url: member.url.clone(), member, port };
         running.until_ready().await;
         let store = Arc::new(client(vec![running.url.clone()]));
@@ -36,7 +36,7 @@ impl RunningStore {
     /// Replaces it with an empty one, as a restore of its very first snapshot would.
     pub(crate) async fn lose_everything(&mut self) {
         self.member.stop();
-        self.member = TestStore::start(self.port);
+        self.member = TestStore::start(self.port, &[]);
         self.until_ready().await;
     }
 

@@ -59,8 +59,13 @@ pub struct World {
 impl World {
     /// Starts the store, and issues certificates. Its cluster starts at Kubernetes 1.35.
     pub fn new() -> Self {
+        Self::with_store_flags(&[])
+    }
+
+    /// As [`Self::new`], with more flags for the store.
+    pub fn with_store_flags(flags: &[&str]) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let store = member::TestStore::start(xebec_machine::free_ports(1)[0]);
+        let store = member::TestStore::start(xebec_machine::free_ports(1)[0], flags);
         let authorities = ClusterAuthorities::load_or_create(&directory.path().join("ca")).expect("authorities");
         let names = MasterNames {
             host: "localhost".into(),

@@ -86,7 +86,7 @@ impl Plane {
     /// Starts a store and an API server, and waits until pods can be created in `default`.
     pub async fn start() -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let store = member::TestStore::start(xebec_machine::free_ports(1)[0]);
+        let store = member::TestStore::start(xebec_machine::free_ports(1)[0], &[]);
         let names = MasterNames {
             host: "localhost".into(),
             addresses: vec![[127, 0, 0, 1].into()],

@@ -30,6 +30,9 @@ pub enum Shortage {
 pub struct NamespaceUsage {
     pub name: String,
     pub stored_bytes: u64,
+    /// What its objects count toward the limit on memory.
+    #[serde(default)]
+    pub memory_bytes: u64,
     pub rewritten_bytes: u64,
     pub is_refused: bool,
 }
@@ -42,13 +45,16 @@ pub fn largest(servers: &Servers) -> Vec<NamespaceUsage> {
         *sum = NamespaceUsage {
             name: usage.name.clone(),
             stored_bytes: sum.stored_bytes.max(usage.stored_bytes),
+            memory_bytes: sum.memory_bytes.max(usage.memory_bytes),
             rewritten_bytes: sum.rewritten_bytes + usage.rewritten_bytes,
             is_refused: sum.is_refused || usage.is_refused,
         };
     }
 
     let mut all: Vec<_> = by_name.into_values().collect();
-    all.sort_by_key(|usage| Reverse((usage.is_refused, usage.stored_bytes + usage.rewritten_bytes)));
+    all.sort_by_key(|usage| {
+        Reverse((usage.is_refused, usage.memory_bytes.max(usage.stored_bytes) + usage.rewritten_bytes))
+    });
     all.truncate(LARGEST_MAX);
     all
 }
@@ -64,13 +70,15 @@ pub(super) fn finding(servers: &Servers) -> Option<Finding> {
     let first = all.first()?;
     let mib = |bytes: u64| bytes.div_ceil(1 << 20);
     let subjects: Vec<_> = all.iter().filter(|usage| usage.is_refused).map(|usage| printable(&usage.name)).collect();
-    let effect = if subjects.is_empty() { String::new() } else { format!(", so {} may not grow", listed(&subjects)) };
+    let effect =
+        if subjects.is_empty() { String::new() } else { format!(", so writes in {} are refused", listed(&subjects)) };
+    let held_bytes = if shortage == Shortage::Memory { first.memory_bytes } else { first.stored_bytes };
 
     let message = format!(
         "{short}{effect}. The namespace {} holds {} MiB, and has just rewritten {} MiB: delete objects there, stop what rewrites them, or \
          {remedy}.",
         printable(&first.name),
-        mib(first.stored_bytes),
+        mib(held_bytes),
         mib(first.rewritten_bytes),
     );
     Some(Finding { subjects, ..Finding::warning(Check::Space, message) })
@@ -95,7 +103,7 @@ mod tests {
 
         let message = finding(&servers).unwrap().message;
 
-        let expected = "The store is short of space, so hot may not grow. The namespace hot holds 1 MiB, and has just rewritten 100 MiB:";
+        let expected = "The store is short of space, so writes in hot are refused. The namespace hot holds 1 MiB, and has just rewritten 100 MiB:";
         assert!(message.starts_with(expected), "{message}");
     }
 
