@@ -102,7 +102,11 @@ pub fn find_escalation(index: &RbacIndex, user: &User, new: &Value, old: Option<
 
     let namespace = meta::namespace(new);
     let resource_of = |kind: &str| if kind == "Role" { "roles" } else { "clusterroles" };
-    let held = index.rules_for(user, namespace);
+
+    // A large role lists names. The few rules without names come first, since one of them usually covers a grant.
+    let mut held = index.rules_for(user, namespace);
+    held.sort_by_key(|rule| !rule.resource_names.is_empty());
+
     let (verb, kind, name, result) = match meta::kind(new) {
         kind @ ("Role" | "ClusterRole") => {
             let rules: Vec<Rule> = meta::list_at(new, &["rules"]).iter().map(Rule::from_value).collect();

@@ -1,6 +1,6 @@
 //! Roles and bindings, indexed by subject, and the evaluation over them (kubernetes `plugin/pkg/auth/authorizer/rbac`).
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use serde_json::Value;
@@ -40,12 +40,13 @@ impl Subject {
     }
 }
 
-/// Every role and binding of the cluster. Cheap to clone; a change copies only what it touches.
+/// Every role and binding of the cluster.
 #[derive(Clone, Debug, Default)]
 pub struct RbacIndex {
     roles: BTreeMap<Key, Arc<Vec<Rule>>>,
     bindings: BTreeMap<Key, Arc<Binding>>,
-    by_subject: HashMap<Subject, Vec<Key>>,
+    /// By namespace first, so that no request pays for the bindings of another.
+    by_subject: HashMap<String, HashMap<Subject, Vec<Arc<Binding>>>>,
 }
 
 impl RbacIndex {
@@ -59,11 +60,12 @@ impl RbacIndex {
             }
             "RoleBinding" | "ClusterRoleBinding" => {
                 self.remove_binding(&key);
-                let binding = read_binding(object);
+                let binding = Arc::new(read_binding(object));
                 for subject in &binding.subjects {
-                    self.by_subject.entry(subject.clone()).or_default().push(key.clone());
+                    let of_namespace = self.by_subject.entry(binding.namespace.clone()).or_default();
+                    of_namespace.entry(subject.clone()).or_default().push(Arc::clone(&binding));
                 }
-                self.bindings.insert(key, Arc::new(binding));
+                self.bindings.insert(key, binding);
             }
             _ => {}
         }
@@ -83,13 +85,18 @@ impl RbacIndex {
 
     fn remove_binding(&mut self, key: &Key) {
         let Some(old) = self.bindings.remove(key) else { return };
+        let Some(of_namespace) = self.by_subject.get_mut(&old.namespace) else { return };
+
         for subject in &old.subjects {
-            if let Some(keys) = self.by_subject.get_mut(subject) {
-                keys.retain(|k| k != key);
-                if keys.is_empty() {
-                    self.by_subject.remove(subject);
+            if let Some(bindings) = of_namespace.get_mut(subject) {
+                bindings.retain(|binding| !Arc::ptr_eq(binding, &old));
+                if bindings.is_empty() {
+                    of_namespace.remove(subject);
                 }
             }
+        }
+        if of_namespace.is_empty() {
+            self.by_subject.remove(&old.namespace);
         }
     }
 
@@ -122,13 +129,10 @@ impl RbacIndex {
             name: name.to_owned(),
         });
 
-        for subject in std::iter::once(Subject::User(user.name.clone())).chain(account).chain(groups) {
-            for key in self.by_subject.get(&subject).into_iter().flatten() {
-                let Some(binding) = self.bindings.get(key) else { continue };
-                if !binding.namespace.is_empty() && binding.namespace != namespace {
-                    continue;
-                }
+        let scopes = [self.by_subject.get(""), self.by_subject.get(namespace).filter(|_| !namespace.is_empty())];
 
+        for subject in std::iter::once(Subject::User(user.name.clone())).chain(account).chain(groups) {
+            for binding in scopes.iter().flatten().filter_map(|scope| scope.get(&subject)).flatten() {
                 let rules = self.role_rules(&binding.role_kind, &binding.namespace, &binding.role_name).unwrap_or(&[]);
                 if rules.iter().any(|rule| visit(rule, binding, &subject)) {
                     return;
@@ -146,8 +150,9 @@ impl RbacIndex {
             rules.push(Rule { verbs: all(), non_resource_urls: all(), ..Rule::default() });
         }
 
+        let mut seen = HashSet::new();
         self.visit_rules(user, namespace, |rule, _, _| {
-            if !rules.contains(rule) {
+            if seen.insert(rule) {
                 rules.push(rule.clone());
             }
             false

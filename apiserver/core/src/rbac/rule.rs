@@ -27,8 +27,13 @@ const FIELDS: [&str; 5] = ["apiGroups", "nonResourceURLs", "resourceNames", "res
 impl Rule {
     /// Reads a rule object.
     pub fn from_value(rule: &Value) -> Self {
-        let strings =
-            |key: &str| meta::list_at(rule, &[key]).iter().filter_map(Value::as_str).map(str::to_owned).collect();
+        // Without spare capacity, since the authorizer keeps every rule of the cluster.
+        let strings = |key: &str| {
+            let items = meta::list_at(rule, &[key]);
+            let mut strings = Vec::with_capacity(items.len());
+            strings.extend(items.iter().filter_map(Value::as_str).map(str::to_owned));
+            strings
+        };
         Self {
             api_groups: strings(FIELDS[0]),
             non_resource_urls: strings(FIELDS[1]),
