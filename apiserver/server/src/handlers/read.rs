@@ -16,6 +16,8 @@ use xebec_failpoints::{Failpoint, is_enabled};
 
 /// Time a consistent read waits for the cache before it goes to the store itself, as upstream.
 const CACHE_WAIT: Duration = Duration::from_secs(3);
+/// The same for the deletion of a collection. It leaves half of a request's time for the deletions.
+const DELETION_CACHE_WAIT: Duration = Duration::from_secs(30);
 /// Time a reader waits for a revision that is not there yet (upstream: 3 s).
 const FUTURE_WAIT: Duration = Duration::from_secs(3);
 /// Objects read from the store at once.
@@ -183,7 +185,7 @@ async fn select(request: &ResourceRequest, options: &ListOptions) -> Result<List
         None => {
             let consistent = cache.is_exact() && {
                 let now = request.objects.store.current_revision().await?;
-                cache.wait(now, CACHE_WAIT).await
+                cache.wait(now, consistent_wait(request, &cache)).await
             };
             // Reading a large collection from the store for a few objects would add to the load that made the cache lag.
             if !consistent
@@ -211,6 +213,12 @@ async fn select(request: &ResourceRequest, options: &ListOptions) -> Result<List
     let limit = if options.resource_version == "0" { 0 } else { limit };
     let page = Page { filter: &filter, limit, start: "", revision };
     Ok(from_snapshot(request, &cache, (&snapshot, candidates.as_deref()), &page))
+}
+
+/// The deletion of a collection has no pages, so it cannot read a large one from the store, and waits for a cache that fills.
+fn consistent_wait(request: &ResourceRequest, cache: &Cache) -> Duration {
+    let is_deletion = request.info.verb == Verb::DeleteCollection;
+    if is_deletion && cache.decryption_error().is_none() { DELETION_CACHE_WAIT } else { CACHE_WAIT }
 }
 
 /// Only the keys below `prefix` are read, so another namespace's objects do not count.
