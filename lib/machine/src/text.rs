@@ -2,9 +2,10 @@
 
 use std::borrow::Cow;
 
-/// Writes control characters as JSON does, so that a name can neither begin a line nor drive a terminal.
+/// Writes control characters as JSON does, so that a name can neither begin a line, nor drive a terminal, nor reverse the text
+/// behind it.
 pub fn escape_controls(text: &str) -> Cow<'_, str> {
-    if !text.contains(char::is_control) {
+    if !text.contains(is_control) {
         return Cow::Borrowed(text);
     }
 
@@ -14,11 +15,16 @@ pub fn escape_controls(text: &str) -> Cow<'_, str> {
             '\n' => escaped.push_str("\\n"),
             '\r' => escaped.push_str("\\r"),
             '\t' => escaped.push_str("\\t"),
-            _ if letter.is_control() => escaped.push_str(&format!("\\u{:04x}", u32::from(letter))),
+            _ if is_control(letter) => escaped.push_str(&format!("\\u{:04x}", u32::from(letter))),
             _ => escaped.push(letter),
         }
     }
     Cow::Owned(escaped)
+}
+
+/// With Unicode's separators of lines and paragraphs, and its embeddings, overrides and isolates of the writing direction.
+fn is_control(letter: char) -> bool {
+    letter.is_control() || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// As [`escape_controls`], for a text of several lines, which may be indented with tabs.
@@ -44,5 +50,10 @@ mod tests {
     #[test]
     fn printed_text_keeps_its_lines_and_loses_its_escape_sequences() {
         assert_eq!(escape_lines("a\n\tb\u{1b}[2J\r\u{9b}\n"), "a\n\tb\\u001b[2J\\r\\u009b\n");
+    }
+
+    #[test]
+    fn no_name_reverses_or_ends_its_line() {
+        assert_eq!(escape_controls("a\u{202e}b\u{2028}\u{2067}שלום"), "a\\u202eb\\u2028\\u2067שלום");
     }
 }
