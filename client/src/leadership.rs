@@ -19,7 +19,7 @@ use std::future::Future;
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use xebec_api::url::escape;
+use xebec_api::url::Url;
 
 use crate::connect::{CONTROL_LOOP_PING_TIMEOUT, ConnectError, Connection};
 use crate::failure;
@@ -259,10 +259,11 @@ type Lines = (futures::stream::BoxStream<'static, std::io::Result<String>>, Inst
 async fn open(campaign: &Campaign, hang_max: Duration) -> Result<Lines, CampaignEnd> {
     let window_bytes = (hang_max.as_secs_f64() * HEARTBEAT_BYTES_PER_SECOND) as u32;
     let client = campaign.connection.with_ping_timeout(CONTROL_LOOP_PING_TIMEOUT).with_window(window_bytes).client()?;
-    let path = format!("/xebec.io/v1/leaderships/{}?identity={}", campaign.name, escape(&campaign.identity));
+    let url =
+        Url::from_escaped("/xebec.io/v1/leaderships").segment(&campaign.name).query("identity", &campaign.identity);
     let request = Request::builder()
         .method(Method::POST)
-        .uri(path)
+        .uri(&*url)
         .body(Vec::new())
         .map_err(|error| CampaignEnd::Request(kube::Error::HttpError(error)))?;
 

@@ -1,7 +1,7 @@
 use std::{any::TypeId, borrow::Cow, fmt};
 
 use k8s_openapi::NamespaceResourceScope;
-use xebec_api::url::escape;
+use xebec_api::url::Url;
 
 /// One kind of the API, as its URL names it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -44,21 +44,9 @@ impl Resource {
     /// URL of the collection, of one namespace's part of it, of an object or of its subresource.
     #[must_use]
     pub fn path(&self, namespace: Option<&str>, name: Option<&str>, subresource: Option<&str>) -> String {
-        let mut path = if self.group.is_empty() {
-            format!("/api/{}", self.version)
-        } else {
-            format!("/apis/{}/{}", self.group, self.version)
-        };
-
-        if let (true, Some(namespace)) = (self.namespaced, namespace) {
-            path.push_str("/namespaces/");
-            path.push_str(&escape(namespace));
-        }
-        for part in [Some(self.plural.as_ref()), name.map(escape).as_deref(), subresource].into_iter().flatten() {
-            path.push('/');
-            path.push_str(part);
-        }
-        path
+        let namespace = namespace.filter(|_| self.namespaced).unwrap_or_default();
+        let collection = Url::collection(&self.api_version(), namespace, &self.plural);
+        name.into_iter().chain(subresource).fold(collection, Url::segment).into()
     }
 }
 

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 use xebec_api::selector::LabelSelector;
-use xebec_api::url::escape;
+use xebec_api::url::Url;
 use xebec_client::failure;
 use xebec_controllers_core::autoscaler::Unavailable;
 
@@ -47,7 +47,8 @@ impl ResourceMetricsApi {
 
 async fn find_api_service(client: &kube::Client) -> kube::Result<Option<&'static str>> {
     for version in RESOURCE_API_VERSIONS {
-        let request = Request::get(format!("/apis/apiregistration.k8s.io/v1/apiservices/{version}.metrics.k8s.io"));
+        let url = Url::object("apiregistration.k8s.io/v1", "", "apiservices", &format!("{version}.metrics.k8s.io"));
+        let request = Request::get(&*url);
         match client.request_text(request.body(Vec::new()).map_err(kube::Error::HttpError)?).await {
             Err(error) if failure::is_not_found(&error) => {}
             // Upstream's role lacks this permission, and that for the kubelets too. The API is right whichever server has it.
@@ -98,48 +99,44 @@ impl AdapterMetrics<'_> {
         if is_usage(metric)
             && let Some(version) = self.resource_api_version
         {
-            let path = format!("pods?labelSelector={}", escape(self.pods));
-            return self.get(&format!("metrics.k8s.io/{version}"), &path).await.map_err(unavailable);
+            let pods = Url::collection(&format!("metrics.k8s.io/{version}"), self.namespace, "pods");
+            return self.get(&pods.query("labelSelector", self.pods)).await.map_err(unavailable);
         }
         if let Some(source) = &metric.external {
-            let path = metric_path(&source.metric, "labelSelector")?;
-            return self.get("external.metrics.k8s.io/v1beta1", &path).await.map_err(unavailable);
+            let url = Url::collection("external.metrics.k8s.io/v1beta1", self.namespace, &source.metric.name);
+            return self.get(&url.query("labelSelector", selector(&source.metric)?)).await.map_err(unavailable);
         }
 
-        let path = self.custom_path(metric)?;
-        match self.get("custom.metrics.k8s.io/v1beta2", &path).await {
+        match self.get(&self.custom_url("custom.metrics.k8s.io/v1beta2", metric)?).await {
             Err(error) if failure::is_not_found(&error) => {
-                self.get("custom.metrics.k8s.io/v1beta1", &path).await.map_err(unavailable)
+                self.get(&self.custom_url("custom.metrics.k8s.io/v1beta1", metric)?).await.map_err(unavailable)
             }
             response => response.map_err(unavailable),
         }
     }
 
-    fn custom_path(&self, metric: &MetricSpec) -> Result<String, Unavailable> {
+    fn custom_url(&self, api_version: &str, metric: &MetricSpec) -> Result<Url, Unavailable> {
         if let Some(source) = &metric.pods {
-            return Ok(format!(
-                "pods/*/{}&labelSelector={}",
-                metric_path(&source.metric, "metricLabelSelector")?,
-                escape(self.pods)
-            ));
+            let pods = Url::object(api_version, self.namespace, "pods", "*");
+            return Ok(with_metric(pods, &source.metric)?.query("labelSelector", self.pods));
         }
 
         let source = metric.object.as_ref().ok_or("the metric has no source")?;
         let object = &source.described_object;
-        let path = metric_path(&source.metric, "metricLabelSelector")?;
         let resource = self.catalog.find(object.api_version.as_deref().unwrap_or_default(), &object.kind);
         let resource = resource.ok_or_else(|| format!("no matches for kind {:?}", object.kind))?.to_string();
+
         // Whichever namespace it names, an autoscaler reads only its own.
-        Ok(if resource == "namespaces" {
-            format!("metrics/{path}")
+        let described = if resource == "namespaces" {
+            Url::collection(api_version, self.namespace, "metrics")
         } else {
-            format!("{resource}/{}/{path}", escape(&object.name))
-        })
+            Url::object(api_version, self.namespace, &resource, &object.name)
+        };
+        with_metric(described, &source.metric)
     }
 
-    async fn get(&self, api: &str, path: &str) -> Result<Value, kube::Error> {
-        let request = Request::get(format!("/apis/{api}/namespaces/{}/{path}", self.namespace));
-        self.client.request(request.body(Vec::new()).map_err(kube::Error::HttpError)?).await
+    async fn get(&self, url: &str) -> Result<Value, kube::Error> {
+        self.client.request(Request::get(url).body(Vec::new()).map_err(kube::Error::HttpError)?).await
     }
 }
 
@@ -147,10 +144,12 @@ fn unavailable(error: kube::Error) -> Unavailable {
     xebec_client::error_text::server_message(&error).into()
 }
 
-/// The metric's name, and its selector as the query's `parameter`.
-fn metric_path(metric: &MetricIdentifier, parameter: &str) -> Result<String, Unavailable> {
-    let selector = LabelSelector::from_object(&json!(metric.selector.clone().unwrap_or_default()))?;
-    Ok(format!("{}?{parameter}={}", escape(&metric.name), escape(&selector.to_string())))
+fn with_metric(described: Url, metric: &MetricIdentifier) -> Result<Url, Unavailable> {
+    Ok(described.segment(&metric.name).query("metricLabelSelector", selector(metric)?))
+}
+
+fn selector(metric: &MetricIdentifier) -> Result<LabelSelector, Unavailable> {
+    Ok(LabelSelector::from_object(&json!(metric.selector.clone().unwrap_or_default()))?)
 }
 
 #[cfg(test)]
@@ -160,10 +159,11 @@ mod tests {
     #[test]
     fn a_metrics_name_and_selector_are_escaped() {
         for (metric, path) in [
-            (json!({"name": "a?b c"}), "a%3Fb%20c?s="),
-            (json!({"name": "m", "selector": {"matchLabels": {"a/b": "c"}}}), "m?s=a%2Fb%3Dc"),
+            (json!({"name": "a?b c"}), "/a%3Fb%20c?metricLabelSelector="),
+            (json!({"name": "m", "selector": {"matchLabels": {"a/b": "c"}}}), "/m?metricLabelSelector=a%2Fb%3Dc"),
         ] {
-            assert_eq!(metric_path(&serde_json::from_value(metric).unwrap(), "s").unwrap(), path);
+            let url = with_metric(Url::from_escaped(""), &serde_json::from_value(metric).unwrap());
+            assert_eq!(&*url.unwrap(), path);
         }
     }
 }

@@ -6,6 +6,7 @@ use kube::{Client, ResourceExt as _, core::PartialObjectMeta};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use xebec_api::deletion_cause;
+use xebec_api::url::Url;
 use xebec_client::{EventType, ObjectKey, Recorder, bulk::wire as bulk_wire, error_text::server_message, failure};
 use xebec_controllers_core::{Action, DeleteOptions, Failure, Propagation, Resource, Target, csr};
 use xebec_failpoints::control_loops::Bug;
@@ -305,9 +306,9 @@ impl Executor {
         let name = Some(target.name.as_str()).filter(|name| !name.is_empty() && method != Method::POST);
         let mut path = target.resource.path(target.namespace.as_deref(), name, subresource);
         if let Some(manager) = self.field_manager.filter(|_| method != Method::GET) {
-            path = format!("{path}?fieldManager={manager}");
+            path = Url::from_escaped(path).query("fieldManager", manager).into();
         } else if let Some(cause) = self.deletion_cause.filter(|_| method == Method::DELETE) {
-            path = format!("{path}?{}={cause}", deletion_cause::PARAMETER);
+            path = Url::from_escaped(path).query(deletion_cause::PARAMETER, cause).into();
         }
 
         let content = if method == Method::PATCH { patch_content_type(target, body) } else { "application/json" };

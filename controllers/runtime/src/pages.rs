@@ -5,7 +5,7 @@ use http::{Request, header::ACCEPT};
 use kube::Client;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use xebec_api::{codec, meta, url::escape};
+use xebec_api::{codec, meta, url::Url};
 use xebec_client::cache::LIST_PAGE_OBJECTS;
 
 /// What a list has of each object.
@@ -33,7 +33,7 @@ pub(crate) async fn visit_values(
     part: Part,
     mut visitor: impl FnMut(Value) -> Result<(), serde_json::Error>,
 ) -> Result<(), kube::Error> {
-    let first = format!("{path}?limit={LIST_PAGE_OBJECTS}");
+    let first = Url::from_escaped(path).query("limit", LIST_PAGE_OBJECTS);
     let mut page = read(client, &first, part).await?;
     loop {
         for item in take_items(&mut page) {
@@ -44,7 +44,7 @@ pub(crate) async fn visit_values(
         if token.is_empty() {
             return Ok(());
         }
-        let next = format!("{first}&continue={}", escape(token));
+        let next = first.clone().query("continue", token);
         page = read(client, &next, part).await?;
     }
 }

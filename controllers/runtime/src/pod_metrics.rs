@@ -13,6 +13,7 @@ use tokio::{
     sync::{Mutex, Semaphore, oneshot},
     time::{Instant, timeout, timeout_at},
 };
+use xebec_api::url::Url;
 use xebec_client::ObjectKey;
 use xebec_controllers_core::autoscaler::Usage;
 
@@ -191,8 +192,8 @@ impl PodMetricsClient {
 }
 
 async fn ask(client: &kube::Client, node: &str) -> Result<Summary, kube::Error> {
-    let path = format!("/api/v1/nodes/{node}/proxy/stats/summary?only_cpu_and_memory=true");
-    client.request(Request::get(path).body(Vec::new()).map_err(kube::Error::HttpError)?).await
+    let url = Url::node_proxy(node, "stats/summary").query("only_cpu_and_memory", true);
+    client.request(Request::get(&*url).body(Vec::new()).map_err(kube::Error::HttpError)?).await
 }
 
 impl NodeSample {

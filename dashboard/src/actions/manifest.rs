@@ -73,8 +73,7 @@ async fn post(user: &User, form: &Parameters) -> Result<Written, Failure> {
     }
 
     // The manifest's version, which need not be the preferred one.
-    let root = format!("/{}/{api_version}", if resource.group.is_empty() { "api" } else { "apis" });
-    let url = write_url(&api_path(&root, namespace, &resource.plural), form);
+    let url = write_url(&api_path(api_version, namespace, &resource.plural), form);
     let result = user.api.write(Method::POST, &url, "application/json", &manifest.object).await;
     let (after, warnings) = result.map_err(|error| at_fields(&manifest, error))?;
     Ok(Written { resource, before: Value::Null, after, warnings })

@@ -113,7 +113,7 @@ async fn restart(target: &Target<'_>) -> Result<Outcome, ApiError> {
 
 async fn roll_back(target: &Target<'_>, kind: Kind, wanted: &str) -> Result<Outcome, ApiError> {
     let object = unpaused(target).await?;
-    let path = api_path("/apis/apps/v1", &target.object.namespace, workload::revision_resource(kind));
+    let path = api_path("apps/v1", &target.object.namespace, workload::revision_resource(kind));
     let (candidates, _) = Collection::<Value>::list(&target.user.api, &Selection::of(path)).await?;
     let revisions = workload::revisions(&object, candidates.iter());
     let Some((number, revision)) = revisions.into_iter().find(|(number, _)| wanted.parse() == Ok(*number)) else {

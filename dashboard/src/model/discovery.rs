@@ -2,8 +2,9 @@
 
 use serde_json::Value;
 use xebec_api::meta;
+use xebec_api::url::Url;
 
-use super::url::{ObjectRef, segment};
+use super::url::ObjectRef;
 
 /// A resource in the most preferred version that has it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,16 +40,11 @@ impl Resource {
 
     /// The API path of the list in a namespace, or in all.
     pub fn list_path(&self, namespace: &str) -> String {
-        let root = if self.group.is_empty() { "api" } else { "apis" };
-        api_path(
-            &format!("/{root}/{}", self.api_version()),
-            if self.is_namespaced { namespace } else { "" },
-            &self.plural,
-        )
+        api_path(&self.api_version(), if self.is_namespaced { namespace } else { "" }, &self.plural)
     }
 
     pub fn object_path(&self, namespace: &str, name: &str) -> String {
-        format!("{}/{}", self.list_path(namespace), segment(name))
+        Url::from_escaped(self.list_path(namespace)).segment(name).into()
     }
 
     pub fn object(&self, namespace: &str, name: &str) -> ObjectRef {
@@ -78,18 +74,14 @@ impl Resource {
     }
 }
 
-/// The API path of a list below a group version's `root`.
-pub fn api_path(root: &str, namespace: &str, plural: &str) -> String {
-    if namespace.is_empty() {
-        format!("{root}/{plural}")
-    } else {
-        format!("{root}/namespaces/{}/{plural}", segment(namespace))
-    }
+/// The API path of a list.
+pub fn api_path(api_version: &str, namespace: &str, plural: &str) -> String {
+    Url::collection(api_version, namespace, plural).into()
 }
 
 /// The API path of a pod's subresource.
 pub fn pod_path(pod: &ObjectRef, subresource: &str) -> String {
-    format!("{}/{}/{subresource}", api_path("/api/v1", &pod.namespace, "pods"), segment(&pod.name))
+    Url::object("v1", &pod.namespace, "pods", &pod.name).segment(subresource).into()
 }
 
 #[derive(Debug, Default)]

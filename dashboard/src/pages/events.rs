@@ -29,7 +29,7 @@ pub async fn recent(
     fields: &str,
     is_wanted: impl Fn(&Value) -> bool,
 ) -> Result<Markup, ApiError> {
-    let selection = Selection::of(api_path("/api/v1", namespace, "events")).with_fields(fields);
+    let selection = Selection::of(api_path("v1", namespace, "events")).with_fields(fields);
     let Some(events) = if_permitted(view.collection::<Value>(selection).await)? else { return Ok(html! {}) };
     let discovery = view.user.discovery().await?;
     let events = event::newest_first(events.iter().filter(|event| is_wanted(event)));

@@ -91,7 +91,7 @@ impl View {
     }
 
     pub async fn pods(&self, namespace: &str) -> Result<Collection<PodSummary>, ApiError> {
-        self.collection(Selection::of(api_path("/api/v1", namespace, "pods"))).await
+        self.collection(Selection::of(api_path("v1", namespace, "pods"))).await
     }
 
     /// This view's URL with other parameters.

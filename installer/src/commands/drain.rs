@@ -10,6 +10,7 @@ use kube::{
 };
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
+use xebec_api::url::Url;
 
 use super::output::one_line;
 use crate::pages;
@@ -96,8 +97,8 @@ async fn evict(client: &Client, pod: &Pod) -> Result<()> {
         "deleteOptions": {"preconditions": {"uid": pod.uid()}},
     });
 
-    let url = format!("/api/v1/namespaces/{}/pods/{name}/eviction", pod.namespace().unwrap_or_default());
-    let request = http::Request::post(url).header(http::header::CONTENT_TYPE, "application/json");
+    let url = Url::object("v1", &pod.namespace().unwrap_or_default(), "pods", &name).segment("eviction");
+    let request = http::Request::post(&*url).header(http::header::CONTENT_TYPE, "application/json");
     Ok(client.request::<Value>(request.body(eviction.to_string().into_bytes())?).await.map(drop)?)
 }
 

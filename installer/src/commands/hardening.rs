@@ -15,6 +15,7 @@ use kube::{
     api::{ListParams, PostParams},
 };
 use serde_json::{Value, json};
+use xebec_api::url::Url;
 use xebec_client::{ConnectOptions, Connection};
 use xebec_installer_core::hardening::{self, Finding, State};
 
@@ -162,7 +163,7 @@ async fn admission_of(client: &Client, pod: Value) -> Result<Option<String>> {
 
 async fn kubelets(client: &Client) -> Result<Vec<Finding>> {
     let read = async |name: &str| {
-        let request = http::Request::get(format!("/api/v1/nodes/{name}/proxy/configz")).body(Vec::new())?;
+        let request = http::Request::get(&*Url::node_proxy(name, "configz")).body(Vec::new())?;
         anyhow::Ok(client.request::<Value>(request).await?["kubeletconfig"].clone())
     };
 

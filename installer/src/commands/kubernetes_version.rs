@@ -11,6 +11,7 @@ use kube::Client;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use xebec_api::Release;
+use xebec_api::url::Url;
 use xebec_client::{ConnectOptions, Connection};
 use xebec_installer_core::plan::Plan;
 
@@ -127,7 +128,7 @@ pub(super) async fn change(
     limit: Duration,
 ) -> Result<()> {
     let server = &cluster.servers[0];
-    let url = format!("{PATH}?version={target}&force={}", plan.force);
+    let url = Url::from_escaped(PATH).query("version", target).query("force", plan.force);
 
     let rehearsal = rehearse(server, &url).await?;
     if output.is_json() {
@@ -217,12 +218,12 @@ async fn version_at(machine: &Machine, address: IpAddr) -> Result<String> {
 }
 
 async fn rehearse(server: &Client, url: &str) -> Result<Rehearsal> {
-    let url = format!("{url}&dryRun=All");
+    let url = Url::from_escaped(url).query("dryRun", "All");
     let mut whole: Rehearsal = call(server, Method::PUT, &url).await?;
 
     // Each response ends at a later key.
     while let Some(start) = whole.next.take() {
-        let url = format!("{url}&continue={}", xebec_api::url::escape(&start));
+        let url = url.clone().query("continue", start);
         let part: Rehearsal = call(server, Method::PUT, &url).await?;
         whole.objects.extend(part.objects);
         whole.checked += part.checked;

@@ -12,6 +12,7 @@ use kube::{
 };
 use serde_json::{Value, json};
 use xebec_api::typed::enums::NodeConditionType;
+use xebec_api::url::Url;
 use xebec_installer_core::{
     node_upgrade::{
         self, Batch, Binary, NodeProgram, PROGRAM_ANNOTATION, REQUEST_ANNOTATION, Request, UNCORDON,
@@ -203,7 +204,7 @@ impl Upgrading<'_> {
     async fn check_healthy(&self, name: &str) -> Result<()> {
         let before = self.program_of(name).await?;
         tokio::time::sleep(STABLE_MIN).await;
-        self.machine.get(self.machine.installation.address, &format!("/api/v1/nodes/{name}/proxy/healthz")).await?;
+        self.machine.get(self.machine.installation.address, &Url::node_proxy(name, "healthz")).await?;
 
         let after = observe(&self.nodes.get(name).await?);
         ensure!(after.program == Some(before), "it keeps restarting");

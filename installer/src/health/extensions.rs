@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::Value;
+use xebec_api::url::Url;
 use xebec_installer_core::{
     extensions::{self, Backend, Backends, ServiceName, Webhook},
     health::{Finding, servers::Servers},
@@ -25,7 +26,8 @@ pub(super) struct Extensions {
 pub(super) async fn webhooks(server: &ApiServer) -> Result<Vec<Webhook>> {
     let mut webhooks = Vec::new();
     for kind in WEBHOOK_KINDS {
-        let configurations = server.get(&format!("/apis/admissionregistration.k8s.io/v1/{kind}s")).await?;
+        let configurations =
+            server.get(&Url::collection("admissionregistration.k8s.io/v1", "", &format!("{kind}s"))).await?;
         webhooks.extend(extensions::webhooks(kind, &configurations));
     }
     Ok(webhooks)
@@ -60,10 +62,9 @@ async fn backend(server: &ApiServer, ServiceName { namespace, name }: &ServiceNa
         return Ok(Backend::default());
     }
 
-    let services = format!("/api/v1/namespaces/{namespace}/services?fieldSelector=metadata.name%3D{name}");
-    let slices = format!(
-        "/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices?labelSelector=kubernetes.io/service-name%3D{name}"
-    );
+    let services = Url::collection("v1", namespace, "services").query("fieldSelector", format!("metadata.name={name}"));
+    let slices = Url::collection("discovery.k8s.io/v1", namespace, "endpointslices")
+        .query("labelSelector", format!("kubernetes.io/service-name={name}"));
     let (services, slices) = tokio::try_join!(server.get(&services), server.get(&slices))?;
     Ok(extensions::backend(&services, &slices))
 }

@@ -8,6 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, rustls::pki_types::ServerName};
+use xebec_api::url::Url;
 use xebec_installer_core::{
     args,
     health::{Check, Finding, Health},
@@ -118,7 +119,8 @@ async fn deploy(machine: &Machine, server: &ApiServer) -> Result<()> {
         server.delete(&path).await?;
         server.post(DEPLOYMENTS_PATH, &deployment(&name, &run)).await?;
         retry(STEP_MAX, async || {
-            check_scheduled(&server.get(&format!("{PODS_PATH}?labelSelector={LABEL}%3D{run}")).await?)
+            let pods = Url::from_escaped(PODS_PATH).query("labelSelector", format!("{LABEL}={run}"));
+            check_scheduled(&server.get(&pods).await?)
         })
         .await
     };
@@ -166,7 +168,7 @@ async fn call_kubelet(machine: &Machine, server: &ApiServer) -> Result<()> {
     let ready = nodes["items"].as_array().into_iter().flatten().filter(is_ready);
 
     let call = |name: &str| {
-        let path = format!("/api/v1/nodes/{name}/proxy/healthz");
+        let path = Url::node_proxy(name, "healthz");
         Box::pin(async move { machine.get(Ipv4Addr::LOCALHOST.into(), &path).await })
     };
     let calls: Vec<_> =

@@ -4,7 +4,7 @@ use anyhow::Result;
 use futures::future::try_join_all;
 use jiff::Timestamp;
 use serde_json::Value;
-use xebec_api::{typed::network_policy, url::escape};
+use xebec_api::{typed::network_policy, url::Url};
 use xebec_installer_core::health::{
     Finding, LINES_MAX, namespaces, pod_starts,
     scheduling::{self, Surroundings, Waiting},
@@ -52,9 +52,9 @@ pub(super) async fn unattended(machine: &Machine, server: &ApiServer) -> Result<
 }
 
 async fn unschedulable(server: &ApiServer, waiting: &Waiting<'_>) -> Result<Option<Finding>> {
-    let namespace = format!("/api/v1/namespaces/{}", waiting.namespace);
-    let nodes = format!("/api/v1/nodes?limit=100&labelSelector={}", escape(&waiting.node_selector));
-    let pods = format!("{namespace}/pods?limit=100&fieldSelector=status.phase%3DRunning");
+    let in_namespace = |plural| Url::collection("v1", &waiting.namespace, plural).query("limit", 100);
+    let nodes = Url::collection("v1", "", "nodes").query("limit", 100).query("labelSelector", &waiting.node_selector);
+    let pods = in_namespace("pods").query("fieldSelector", "status.phase=Running");
     let (nodes, pods) = tokio::try_join!(server.get(&nodes), server.get(&pods))?;
 
     let of_nodes = waiting.of_nodes(&Surroundings { nodes, pods });
@@ -62,9 +62,11 @@ async fn unschedulable(server: &ApiServer, waiting: &Waiting<'_>) -> Result<Opti
         return Ok(of_nodes);
     }
 
-    let events = server.get(&format!("{namespace}/events?limit=100&fieldSelector=reason%3DPreempted")).await?;
+    let events = server.get(&in_namespace("events").query("fieldSelector", "reason=Preempted")).await?;
     let Some(preemption) = scheduling::last_preemption(&events, Timestamp::now()) else { return Ok(None) };
-    let pods = server.get(&format!("/api/v1/pods?limit=250&fieldSelector=spec.nodeName%3D{}", preemption.node)).await?;
+    let on_node = format!("spec.nodeName={}", preemption.node);
+    let pods =
+        server.get(&Url::collection("v1", "", "pods").query("limit", 250).query("fieldSelector", on_node)).await?;
     Ok(waiting.of_preemption(&preemption, &pods))
 }
 
@@ -73,7 +75,7 @@ pub(super) async fn unstarted(server: &ApiServer) -> Result<Vec<Finding>> {
     let pods = server.get(STARTING_PODS_PATH).await?;
 
     let pulls = pod_starts::failed_pulls(&pods);
-    let paths: Vec<_> = pulls.iter().take(LINES_MAX).map(|pull| format!("/api/v1/nodes/{}", pull.node)).collect();
+    let paths: Vec<_> = pulls.iter().take(LINES_MAX).map(|pull| Url::object("v1", "", "nodes", &pull.node)).collect();
     let nodes = try_join_all(paths.iter().map(|path| server.get(path))).await?;
     let mut findings: Vec<_> = pulls.iter().zip(nodes).filter_map(|(pull, node)| pull.finding(&node)).collect();
 
@@ -95,7 +97,7 @@ async fn unresolved_policy(machine: &Machine, server: &ApiServer) -> Result<Opti
     if policies["items"][0].is_null() {
         return Ok(None);
     }
-    let resolved = server.get_metadata(&format!("/api/v1/namespaces/{}/configmaps", network_policy::NAMESPACE)).await?;
+    let resolved = server.get_metadata(&Url::collection("v1", network_policy::NAMESPACE, "configmaps")).await?;
     Ok(workloads::of_network_policies(&policies, &resolved, Timestamp::now()))
 }
 

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 use xebec_api::resource::{REGISTRY, releases::all_resources};
+use xebec_api::url::Url;
 use xebec_installer_core::encryption::{self, KeyLoss};
 
 use super::{Machine, store_client::StoreClient};
@@ -108,16 +109,16 @@ impl NeededKey {
     async fn list(&self, machine: &Machine) -> Result<()> {
         let client = machine.client().await?;
         let get =
-            async |path: String| anyhow::Ok(client.request::<Value>(http::Request::get(path).body(Vec::new())?).await?);
+            async |url: Url| anyhow::Ok(client.request::<Value>(http::Request::get(&*url).body(Vec::new())?).await?);
 
         let (plural, group) = encryption::split_resource(&self.resource);
-        let mut root = "/api/v1".to_owned();
+        let mut api_version = "v1".to_owned();
         if !group.is_empty() {
-            let discovered = get(format!("/apis/{group}")).await?;
+            let discovered = get(Url::from_escaped("/apis").segment(group)).await?;
             let version = discovered["preferredVersion"]["version"].as_str().context("the group has no version")?;
-            root = format!("/apis/{group}/{version}");
+            api_version = format!("{group}/{version}");
         }
-        get(format!("{root}/{plural}?labelSelector=xebec.io/status-probe")).await.map(drop)
+        get(Url::collection(&api_version, "", plural).query("labelSelector", "xebec.io/status-probe")).await.map(drop)
     }
 }
 

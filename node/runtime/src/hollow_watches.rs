@@ -8,6 +8,7 @@ use http_body_util::BodyExt as _;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use kube::{api::ListParams, client::Body};
 use serde_json::Value;
+use xebec_api::url::Url;
 use xebec_api::{endpoint_differences, typed::network_policy};
 use xebec_client::{cache::LIST_PAGE_OBJECTS, error_text::with_causes, watch_timeout_seconds};
 
@@ -22,7 +23,7 @@ const TAIL_BYTES_MAX: usize = 32 * 1024;
 /// Watches for ever.
 pub(crate) async fn run(client: kube::Client) {
     let projecting = peers::projecting(client.clone());
-    let policies = format!("/api/v1/namespaces/{}/configmaps", network_policy::NAMESPACE);
+    let policies = Url::collection("v1", network_policy::NAMESPACE, "configmaps");
     tokio::join!(
         follow(&projecting, "/api/v1/nodes"),
         follow(&client, "/api/v1/services"),
@@ -69,8 +70,12 @@ async fn list(client: &kube::Client, path: &str) -> kube::Result<Option<String>>
 /// Reads a watch to its end, and returns the resourceVersion to resume from.
 async fn watch(client: &kube::Client, path: &str, since: &str) -> kube::Result<Option<String>> {
     // The parameters with which a cache watches.
-    let query = format!("watch=true&timeoutSeconds={}&allowWatchBookmarks=true", watch_timeout_seconds());
-    let mut request = Request::get(format!("{path}?{query}&resourceVersion={since}"));
+    let url = Url::from_escaped(path)
+        .query("watch", true)
+        .query("timeoutSeconds", watch_timeout_seconds())
+        .query("allowWatchBookmarks", true)
+        .query("resourceVersion", since);
+    let mut request = Request::get(&*url);
     if path == SLICES {
         request = request.header(endpoint_differences::HEADER, endpoint_differences::NAME);
     }

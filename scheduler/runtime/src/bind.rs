@@ -10,6 +10,7 @@ use std::borrow::Cow;
 use tokio::time::{Duration, Instant};
 use xebec_api::typed::enums::{ConditionStatus, PodConditionType};
 use xebec_api::typed::volume;
+use xebec_api::url::Url;
 use xebec_cached_pod::{CachedPod, Condition};
 use xebec_client::{ObjectKey, failure};
 use xebec_scheduler_core::VolumeStep;
@@ -66,7 +67,7 @@ pub(crate) async fn bind(client: &Client, key: &ObjectKey, pod: &CachedPod, node
     });
     let request = Request::builder()
         .method(Method::POST)
-        .uri(format!("/api/v1/namespaces/{}/pods/{}/binding", key.namespace, key.name))
+        .uri(&*Url::object("v1", &key.namespace, "pods", &key.name).segment("binding"))
         .header(http::header::CONTENT_TYPE, "application/json")
         .body(binding.to_string().into_bytes())
         .map_err(kube::Error::HttpError)?;

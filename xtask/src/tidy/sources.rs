@@ -1,4 +1,4 @@
-//! Forbidden source patterns: clocks and the environment in pure crates, and sleeping or ignored tests.
+//! Forbidden source patterns: clocks and the environment in pure crates, sleeping or ignored tests, and formatted URLs.
 
 use std::{fs, path::Path};
 
@@ -18,6 +18,9 @@ const IMPURE: [&str; 8] = [
     "Timestamp::now",
 ];
 
+/// The product's clients of the API.
+const CLIENTS: [&str; 6] = ["client/", "controllers/", "dashboard/", "installer/", "node/", "scheduler/"];
+
 pub fn check() -> Result<Vec<String>> {
     let mut violations = Vec::new();
     for path in rust_files(&build::root())? {
@@ -30,6 +33,7 @@ pub fn check() -> Result<Vec<String>> {
 
 fn violations_in(path: &str, text: &str) -> Vec<String> {
     let pure = path.contains("/core/src/") || ["api/src/", "cel/src/"].iter().any(|dir| path.starts_with(dir));
+    let is_client = CLIENTS.iter().any(|dir| path.starts_with(dir));
     let test_file = path.contains("/tests/") || path.ends_with("/tests.rs") || path.ends_with("_tests.rs");
 
     let mut violations = Vec::new();
@@ -44,6 +48,9 @@ fn violations_in(path: &str, text: &str) -> Vec<String> {
         }
         if pure && !in_tests && IMPURE.iter().any(|word| code.contains(word)) {
             violations.push(format!("{at}: pure code must not use the clock, the environment, files or threads"));
+        }
+        if is_client && !in_tests && formats_url(code) {
+            violations.push(format!("{at}: build the URL with xebec_api::url::Url, which escapes names"));
         }
     }
     violations
@@ -74,6 +81,12 @@ pub fn files_with_extension(dir: &Path, wanted: &str) -> Result<Vec<std::path::P
     Ok(found)
 }
 
+/// Whether a string begins as a path of the API, and has a placeholder.
+fn formats_url(code: &str) -> bool {
+    let mut literals = code.split('"').skip(1).step_by(2);
+    literals.any(|literal| (literal.starts_with("/api/") || literal.starts_with("/apis/")) && literal.contains('{'))
+}
+
 /// Whether this lets time pass. `clock_nanosleep` is a system call that a test may be about.
 fn sleeps(code: &str) -> bool {
     code.match_indices("sleep(").any(|(at, _)| !code[..at].ends_with("clock_nano"))
@@ -94,6 +107,12 @@ mod tests {
         assert_eq!(violations_in("node/core/src/dns_tests.rs", WAITING).len(), 1);
         assert!(violations_in("chaos/clock/tests/a.rs", SYSTEM_CALL).is_empty());
         assert_eq!(violations_in("node/runtime/src/a.rs", "#[cfg(test)]\nmod tests {\n#[ignore]\n}\n").len(), 1);
+    }
+
+    #[test]
+    fn a_client_formats_no_url() {
+        assert_eq!(violations_in("installer/src/a.rs", r#"get(format!("/api/v1/nodes/{name}"))"#).len(), 1);
+        assert!(violations_in("installer/src/a.rs", r#"if old { get("/api/v1/nodes") } else { return }"#).is_empty());
     }
 
     #[test]

@@ -10,7 +10,7 @@ use crate::request::ResourceRequest;
 use http::header::{ACCEPT, ACCEPT_ENCODING, LOCATION, UPGRADE};
 use http::{HeaderMap, Method, Request, StatusCode};
 use serde_json::Value;
-use xebec_api::url::escape;
+use xebec_api::url::{Url, escape};
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::admission::{Operation, Options, connect_options};
 use xebec_apiserver_core::egress::{Endpoint, pod_endpoint, pod_has_address};
@@ -83,9 +83,7 @@ async fn proxy(app: &App, request: &ResourceRequest, mut http_request: Request<I
 
 /// The request's path up to and including `proxy`.
 fn proxy_root(info: &RequestInfo) -> String {
-    let namespace =
-        if info.namespace.is_empty() { String::new() } else { format!("/namespaces/{}", escape(&info.namespace)) };
-    format!("/api/{}{namespace}/{}/{}/proxy", info.api_version, info.resource, escape(&info.name))
+    Url::object(&info.api_version, &info.namespace, &info.resource, &info.name).segment("proxy").into()
 }
 
 async fn admit(app: &App, request: &ResourceRequest) -> Result<(), Status> {

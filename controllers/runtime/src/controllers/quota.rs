@@ -3,6 +3,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use futures::{FutureExt, future::BoxFuture};
 use jiff::Timestamp;
 use serde_json::Value;
+use xebec_api::url::Url;
 use xebec_api::{GroupResource, meta};
 use xebec_client::{ObjectKey, cache::Cached, failure};
 use xebec_controllers_core::{
@@ -109,8 +110,8 @@ fn count<'a>(
         let client = &executor.client;
         let quotas = Resource::of::<k8s_openapi::api::core::v1::ResourceQuota>();
         // Its role may list quotas, but not get them.
-        let path =
-            format!("{}?fieldSelector=metadata.name%3D{}", quotas.path(Some(&key.namespace), None, None), key.name);
+        let path = Url::from_escaped(quotas.path(Some(&key.namespace), None, None))
+            .query("fieldSelector", format_args!("metadata.name={}", key.name));
         let Some(quota) = pages::take_items(&mut pages::read(client, &path, Part::Whole).await?).into_iter().next()
         else {
             return Ok(Vec::new());

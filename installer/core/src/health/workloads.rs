@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
+use xebec_api::url::Url;
 
 use super::{
     Check, Finding,
@@ -159,17 +160,17 @@ pub fn denials(events: &Value, deniers: &Deniers<'_>, now: Timestamp) -> Vec<Den
 /// Whoever may write an Event chooses its object, so only a plain name in the Event's own namespace becomes a path.
 fn owner_path(event: &Value) -> Option<String> {
     let owner = &event["involvedObject"];
-    let (group, plural) = match text(&owner["kind"]) {
-        "ReplicaSet" => ("apps", "replicasets"),
-        "StatefulSet" => ("apps", "statefulsets"),
-        "DaemonSet" => ("apps", "daemonsets"),
-        "Job" => ("batch", "jobs"),
+    let (api_version, plural) = match text(&owner["kind"]) {
+        "ReplicaSet" => ("apps/v1", "replicasets"),
+        "StatefulSet" => ("apps/v1", "statefulsets"),
+        "DaemonSet" => ("apps/v1", "daemonsets"),
+        "Job" => ("batch/v1", "jobs"),
         _ => return None,
     };
 
     let namespace = text(&event["metadata"]["namespace"]);
     let name = text(&owner["name"]);
-    is_plain_name(name).then(|| format!("/apis/{group}/v1/namespaces/{namespace}/{plural}/{name}"))
+    is_plain_name(name).then(|| Url::object(api_version, namespace, plural, name).into())
 }
 
 fn denial(owner_path: String, event: &Value) -> Option<Denial> {
