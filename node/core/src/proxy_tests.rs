@@ -56,6 +56,7 @@ fn everything() -> (Vec<Service>, Vec<EndpointSlice>) {
             }),
         ),
         service("empty", json!({"clusterIP": "10.96.1.4", "ports": [{"name": "p", "port": 80, "nodePort": 30084}]})),
+        service("wide", json!({"clusterIP": "10.96.1.6", "ports": [{"name": "p", "port": 80}]})),
         service("headless", json!({"clusterIP": "None"})),
         service("dns", json!({"clusterIP": "10.96.0.10", "ports": [{"name": "p", "port": 53, "protocol": "UDP"}]})),
     ];
@@ -69,7 +70,12 @@ fn everything() -> (Vec<Service>, Vec<EndpointSlice>) {
     balanced.status = serde_json::from_value(json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.5"}]}})).unwrap();
     let slices = ["plain", "sticky", "local", "balanced"]
         .map(|name| slice(name, &[("10.244.1.2", "n1", ready.clone()), ("10.244.2.3", "n2", ready.clone())]));
-    (services.into_iter().chain([balanced]).collect(), slices.into())
+    (services.into_iter().chain([balanced]).collect(), slices.into_iter().chain([slice_of("wide", 100)]).collect())
+}
+
+fn slice_of(service: &str, endpoints: u8) -> EndpointSlice {
+    let addresses: Vec<_> = (0..endpoints).map(|number| format!("10.244.1.{number}")).collect();
+    slice(service, &addresses.iter().map(|address| (address.as_str(), "n1", json!({}))).collect::<Vec<_>>())
 }
 
 #[test]
@@ -301,10 +307,38 @@ fn a_takeover_keeps_the_affinity_sets_that_are_still_needed() {
     let ruleset = options().render(&options().service_ports(None, [&service], [&slice]), &[]);
     let needed = ruleset.sets.keys().next().unwrap();
 
-    let text = ruleset.takeover(&format!("\tset {needed} {{\n\tset old {{\n\tchain services {{\n\tchain old {{\n"));
+    let text = ruleset.takeover(&format!(
+        "\tset hairpins {{\n\tset {needed} {{\n\tset old {{\n\tchain services {{\n\tchain old {{\n"
+    ));
     let deleted: Vec<&str> =
         text.lines().filter(|line| line.starts_with("delete") || line.starts_with("flush set")).collect();
-    assert_eq!(deleted, ["delete set ip xebec-proxy old", "delete chain ip xebec-proxy old"]);
+    assert_eq!(
+        deleted,
+        ["flush set ip xebec-proxy hairpins", "delete set ip xebec-proxy old", "delete chain ip xebec-proxy old"]
+    );
+}
+
+#[test]
+fn only_a_service_with_many_endpoints_has_a_map_and_no_endpoint_has_a_chain() {
+    let rules_with = |count| {
+        let services = [service("s", json!({"clusterIP": "10.96.1.1"}))];
+        options().render(&options().service_ports(None, &services, [&slice_of("s", count)]), &[])
+    };
+    let choices = |rules: &Ruleset| -> Vec<String> {
+        let (_, chain) = rules.chains.iter().find(|(name, _)| name.starts_with("cluster-")).unwrap();
+        chain.iter().map(|rule| rule.split(" 10.244").next().unwrap().into()).collect()
+    };
+
+    let few = rules_with(3);
+    let many = rules_with(100);
+
+    let dnat = "meta l4proto tcp dnat to";
+    assert_eq!(
+        choices(&few),
+        [format!("numgen random mod 3 == 0 {dnat}"), format!("numgen random mod 2 == 0 {dnat}"), dnat.into()]
+    );
+    assert_eq!(choices(&many), ["meta l4proto tcp dnat ip addr . port to numgen random mod 100 map { 0 :", dnat]);
+    assert_eq!((many.chains.len(), many.hairpins.len()), (few.chains.len(), 100));
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use ipnet::IpNet;
 
+use super::table::HAIRPINS;
 use super::{Endpoint, Family, Options, Ruleset, ServicePort};
 
 /// The packet mark that asks for masquerading (kube-proxy's `--iptables-masquerade-bit` 14).
@@ -12,6 +13,9 @@ const MASQUERADE_MARK: &str = "0x4000";
 /// The part of a port's name in the names of its chains and sets. With an IPv6 endpoint those stay within the kernel's 255 bytes,
 /// beyond which it would reject the whole transaction.
 const PORT_NAME_BYTES_MAX: usize = 180;
+/// Endpoints among which a chain chooses by rules, which a new connection passes one by one. More get a map. The kernel takes time
+/// in the square of the number of maps to load a table, so ordinary Services have none.
+const CHOICES_BY_RULES_MAX: usize = 64;
 
 pub(super) fn render<A: Family>(options: &Options<A>, ports: &[ServicePort<A>], node_port_ranges: &[IpNet]) -> Ruleset {
     let mut rules = Ruleset::new::<A>();
@@ -42,6 +46,8 @@ fn base<A: Family>(rules: &mut Ruleset, node_port_ranges: &[IpNet]) {
         ("refusals", format!("{ip} daddr . meta l4proto . th dport vmap @refused-ips")),
         ("refusals", format!("{to_node} meta l4proto . th dport vmap @refused-node-ports")),
         ("mark-for-masquerade", format!("meta mark set meta mark or {MASQUERADE_MARK}")),
+        // A pod that reaches itself through its Service would answer itself directly.
+        ("nat-postrouting", format!("ct status dnat {ip} saddr . {ip} daddr @{HAIRPINS} jump mark-for-masquerade")),
         ("nat-postrouting", format!("meta mark & {MASQUERADE_MARK} == 0 return")),
         // The mark goes, so that an encapsulated packet is not masqueraded once more.
         ("nat-postrouting", format!("meta mark set meta mark xor {MASQUERADE_MARK}")),
@@ -149,51 +155,64 @@ fn external<A: Family>(
     }
 }
 
-/// One chain that chooses among endpoints, and one chain per endpoint.
+/// The chain that sends a connection to one of the endpoints.
 fn balance<A: Family>(rules: &mut Ruleset, port: &ServicePort<A>, chain: &str, endpoints: &BTreeSet<Endpoint<A>>) {
+    rules.hairpins.extend(endpoints.iter().map(|endpoint| format!("{0} . {0}", endpoint.address)));
+
+    let choices: Vec<String> = if let Some(seconds) = port.affinity_seconds {
+        endpoints.iter().map(|endpoint| with_affinity(rules, port, chain, endpoint, seconds)).collect()
+    } else if endpoints.len() > CHOICES_BY_RULES_MAX {
+        rules.rule(chain, dnat_by_map(port, endpoints));
+        // A packet that is in the old chain while a transaction replaces it finds that map empty. Past NAT, its flow would time out.
+        endpoints.iter().take(1).map(|endpoint| dnat(port, endpoint)).collect()
+    } else {
+        endpoints.iter().map(|endpoint| dnat(port, endpoint)).collect()
+    };
+
+    // Each rule takes an equal share of what the rules before it have left.
+    for (index, choice) in choices.iter().enumerate() {
+        match choices.len() - index {
+            1 => rules.rule(chain, choice),
+            left => rules.rule(chain, format!("numgen random mod {left} == 0 {choice}")),
+        }
+    }
+}
+
+fn dnat<A: Family>(port: &ServicePort<A>, endpoint: &Endpoint<A>) -> String {
+    format!("meta l4proto {} dnat to {}", port.protocol, SocketAddr::new(endpoint.address.into(), endpoint.port))
+}
+
+fn dnat_by_map<A: Family>(port: &ServicePort<A>, endpoints: &BTreeSet<Endpoint<A>>) -> String {
+    let element =
+        |(index, endpoint): (usize, &Endpoint<A>)| format!("{index} : {} . {}", endpoint.address, endpoint.port);
+    let elements: Vec<String> = endpoints.iter().enumerate().map(element).collect();
+
+    let choice = format!("numgen random mod {} map {{ {} }}", elements.len(), elements.join(", "));
+    format!("meta l4proto {} dnat {} addr . port to {choice}", port.protocol, A::NFT)
+}
+
+/// Sends the endpoint's known clients to it. Returns the verdict that does so for a new client, and remembers that one.
+fn with_affinity<A: Family>(
+    rules: &mut Ruleset,
+    port: &ServicePort<A>,
+    chain: &str,
+    endpoint: &Endpoint<A>,
+    seconds: u32,
+) -> String {
     let ip = A::NFT;
-    let seconds = port.affinity_seconds.unwrap_or(0);
     // Names cannot have colons.
-    let name =
-        |endpoint: &Endpoint<A>| format!("{}/{}/{}", suffix(port), endpoint.address, endpoint.port).replace(':', ".");
-    let target = |endpoint: &Endpoint<A>| format!("endpoint-{}", name(endpoint));
-    let client = |endpoint: &Endpoint<A>| format!("affinity-{}/{seconds}", name(endpoint));
+    let name = format!("{}/{}/{}", suffix(port), endpoint.address, endpoint.port).replace(':', ".");
+    let target = format!("endpoint-{name}");
+    let clients = format!("affinity-{name}/{seconds}");
+    rules.rule(chain, format!("{ip} saddr @{clients} goto {target}"));
 
-    if port.affinity_seconds.is_some() {
-        for endpoint in endpoints {
-            rules.rule(chain, format!("{ip} saddr @{} goto {}", client(endpoint), target(endpoint)));
-        }
+    // Two rules, since an update of a full set ends its rule.
+    if !rules.chains.contains_key(&target) {
+        rules.rule(&target, format!("update @{clients} {{ {ip} saddr }}"));
+        rules.rule(&target, dnat(port, endpoint));
+        rules.sets.insert(clients, seconds);
     }
-
-    let choices: Vec<String> =
-        endpoints.iter().enumerate().map(|(index, endpoint)| format!("{index} : goto {}", target(endpoint))).collect();
-    rules.rule(chain, format!("numgen random mod {} vmap {{ {} }}", endpoints.len(), choices.join(", ")));
-    // A packet that is in the old chain while a transaction replaces it finds that map empty. Past NAT, its flow would time out.
-    if let Some(first) = endpoints.first() {
-        rules.rule(chain, format!("goto {}", target(first)));
-    }
-
-    for endpoint in endpoints {
-        let name = target(endpoint);
-        if rules.chains.contains_key(&name) {
-            continue;
-        }
-
-        // A pod that reaches itself through its Service would answer itself directly: masquerade (hairpin).
-        rules.rule(&name, format!("{ip} saddr {} jump mark-for-masquerade", endpoint.address));
-        if let Some(seconds) = port.affinity_seconds {
-            rules.sets.insert(client(endpoint), seconds);
-            rules.rule(&name, format!("update @{} {{ {ip} saddr }}", client(endpoint)));
-        }
-        rules.rule(
-            &name,
-            format!(
-                "meta l4proto {} dnat to {}",
-                port.protocol,
-                SocketAddr::new(endpoint.address.into(), endpoint.port)
-            ),
-        );
-    }
+    format!("goto {target}")
 }
 
 /// A short hash keeps names apart should two differ only in what is cut off, or in characters that names cannot have (FNV-1a, 32 bits).

@@ -1,6 +1,6 @@
 //! The content of the proxy's table, and the transactions that change it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use super::Family;
@@ -11,6 +11,9 @@ const TABLE: &str = "xebec-proxy";
 /// The maps every version of the table has, and whether their keys begin with an address.
 const MAPS: [(&str, bool); 4] =
     [("service-ips", true), ("node-ports", false), ("refused-ips", true), ("refused-node-ports", false)];
+
+/// The set that has each endpoint's address as both source and destination.
+pub(super) const HAIRPINS: &str = "hairpins";
 
 /// The chains every version of the table has, with their hooks.
 ///
@@ -35,6 +38,8 @@ pub struct Ruleset {
     pub(super) chains: BTreeMap<String, Vec<String>>,
     /// Affinity sets with their timeouts in seconds; the timeout is part of the name.
     pub(super) sets: BTreeMap<String, u32>,
+    /// The elements of [`HAIRPINS`].
+    pub(super) hairpins: BTreeSet<String>,
 }
 
 impl Default for Ruleset {
@@ -45,8 +50,8 @@ impl Default for Ruleset {
 
 impl Ruleset {
     pub(super) fn new<A: Family>() -> Self {
-        let (elements, chains, sets) = Default::default();
-        Self { family: A::NFT, address_type: A::NFT_ADDRESS, elements, chains, sets }
+        let (elements, chains, sets, hairpins) = Default::default();
+        Self { family: A::NFT, address_type: A::NFT_ADDRESS, elements, chains, sets, hairpins }
     }
 
     /// The table and a chain of it that always has rules.
@@ -70,11 +75,14 @@ impl Ruleset {
         for (name, _) in MAPS {
             text += &self.command("flush map", name);
         }
+        text += &self.command("flush set", HAIRPINS);
 
         for line in listing.lines() {
             match line.split_whitespace().collect::<Vec<_>>()[..] {
                 ["chain", name, "{"] if !self.chains.contains_key(name) => text += &self.command("delete chain", name),
-                ["set", name, "{"] if !self.sets.contains_key(name) => text += &self.command("delete set", name),
+                ["set", name, "{"] if name != HAIRPINS && !self.sets.contains_key(name) => {
+                    text += &self.command("delete set", name)
+                }
                 _ => {}
             }
         }
@@ -93,6 +101,7 @@ impl Ruleset {
             text +=
                 &self.command("add map", &format!("{name} {{ type {address}inet_proto . inet_service : verdict; }}"));
         }
+        text += &self.command("add set", &format!("{HAIRPINS} {{ type {0} . {0}; }}", self.address_type));
         for (name, hook) in BASE_CHAINS {
             text += &self.command("add chain", &format!("{name} {{ {hook} }}"));
         }
@@ -129,6 +138,12 @@ impl Ruleset {
         }
         for ((map, key), verdict) in differing(&self.elements, &previous.elements) {
             line("add element", &format!("{map} {{ {key} : {verdict} }}"));
+        }
+        for pair in previous.hairpins.difference(&self.hairpins) {
+            line("delete element", &format!("{HAIRPINS} {{ {pair} }}"));
+        }
+        for pair in self.hairpins.difference(&previous.hairpins) {
+            line("add element", &format!("{HAIRPINS} {{ {pair} }}"));
         }
 
         for name in previous.chains.keys().filter(|name| !self.chains.contains_key(*name)) {
