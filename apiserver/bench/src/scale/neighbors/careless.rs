@@ -35,6 +35,7 @@ const SMALL_WRITERS: usize = 32;
 const LISTED_PODS: usize = 3000;
 const STALLED_LIST_OBJECTS: usize = 50;
 const STALLED_READERS: usize = 200;
+const ROLE_RULES: usize = 10_000;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const RELIST_PAUSE: Duration = Duration::from_secs(10);
 
@@ -46,6 +47,8 @@ pub enum Phase {
     LargeCustomResources,
     SmallObjects,
     UntilRefused,
+    /// Each takes far more memory than it is stored in
+    RolesUntilRefused,
     /// They list at `resourceVersion=0`, and then watch
     ListingInformers,
     /// They watch with `sendInitialEvents`
@@ -124,7 +127,7 @@ impl<'a> Tenant<'a> {
             Phase::StalledReaders => (STALLED_LIST_OBJECTS, LARGE_WRITERS),
             Phase::HotLoop => (1, 1),
             Phase::EventFlood => return Ok(()),
-            Phase::UntilRefused => return self.fill_until_refused().await,
+            Phase::UntilRefused | Phase::RolesUntilRefused => return self.fill_until_refused(phase).await,
         };
 
         let path = &self.collection(phase);
@@ -132,13 +135,12 @@ impl<'a> Tenant<'a> {
         load::drive(writers, Length::Requests(count), create).await.map(drop)
     }
 
-    async fn fill_until_refused(&self) -> Result<()> {
-        let phase = Phase::UntilRefused;
+    async fn fill_until_refused(&self, phase: Phase) -> Result<()> {
         let path = &self.collection(phase);
         let create = async |_, number| self.api.create(path, self.object(phase, number)).await;
 
         match load::drive(LARGE_WRITERS, Length::Requests(self.flags.memory_mib.try_into()?), create).await {
-            Ok(_) => bail!("as many megabytes were accepted as a master has memory"),
+            Ok(_) => bail!("as many objects were accepted as a master has megabytes"),
             Err(error) if has_status(&error, StatusCode::FORBIDDEN) && error.to_string().contains("may not grow") => {
                 Ok(())
             }
@@ -229,6 +231,7 @@ impl<'a> Tenant<'a> {
             }
             Phase::LargePods | Phase::ListingInformers | Phase::StreamingInformers => ("api/v1", "pods"),
             Phase::LargeCustomResources => ("apis/example.com/v1", "queues"),
+            Phase::RolesUntilRefused => ("apis/rbac.authorization.k8s.io/v1", "roles"),
             Phase::EventFlood => ("api/v1", "events"),
         };
         format!("/{group}/namespaces/{}/{resource}", self.namespace)
@@ -249,6 +252,14 @@ impl<'a> Tenant<'a> {
                 "Queue",
                 json!({"spec": {"capacity": 1, "consumers": [], "options": {"state": large}}}),
             ),
+            Phase::RolesUntilRefused => {
+                let rule = |name: usize| json!({"apiGroups": [""], "resources": ["pods"], "verbs": ["get"], "resourceNames": [name.to_string()]});
+                (
+                    "rbac.authorization.k8s.io/v1",
+                    "Role",
+                    json!({"rules": (0..ROLE_RULES).map(rule).collect::<Vec<_>>()}),
+                )
+            }
             Phase::EventFlood => {
                 let about = json!({"kind": "Pod", "namespace": self.namespace, "name": "web"});
                 ("v1", "Event", json!({"involvedObject": about, "reason": "BackOff", "message": large[..500]}))
