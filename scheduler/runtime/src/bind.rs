@@ -2,18 +2,21 @@
 
 use http::{Method, Request};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use kube::{Api, Client};
 use serde_json::{Value, json};
 use std::borrow::Cow;
+use std::sync::Arc;
 use tokio::time::{Duration, Instant};
 use xebec_api::typed::enums::{ConditionStatus, PodConditionType};
 use xebec_api::typed::volume;
 use xebec_api::url::Url;
 use xebec_cached_pod::{CachedPod, Condition};
-use xebec_client::{ObjectKey, failure};
+use xebec_client::{Cache, ObjectKey, failure};
 use xebec_scheduler_core::VolumeStep;
+
+use crate::volume_wait::{self, Progress, selected_node};
 
 /// First and longest pause between two looks at a claim.
 const POLL_MIN: Duration = Duration::from_millis(50);
@@ -29,7 +32,8 @@ pub(crate) enum BindError {
     /// A request for a volume, a volume claim or a resource claim failed.
     #[error("{}", xebec_client::error_text::server_message(.0))]
     Claim(kube::Error),
-    #[error("provisioning failed for PVC {0:?}")]
+    /// A claim did not get its volume, or the volume is not usable on the node.
+    #[error("{0}")]
     ProvisioningFailed(String),
     #[error("the volume of PVC {0:?} was not provisioned within {1:?}")]
     ProvisioningTimeout(String, Duration),
@@ -106,28 +110,13 @@ fn has_claim_uid(volume: &PersistentVolume) -> bool {
     uid.is_some_and(|uid| !uid.is_empty())
 }
 
-fn selected_node(claim: &PersistentVolumeClaim) -> Option<&str> {
-    claim.metadata.annotations.as_ref()?.get(volume::SELECTED_NODE).map(String::as_str)
-}
-
-/// Whether a step can no longer succeed, given its claim as it is now.
-fn has_failed(step: &VolumeStep, claim: &PersistentVolumeClaim, node: &str) -> bool {
-    let bound = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_ref());
-    match step {
-        // Another pod of the same claim has reserved another volume, perhaps on another node.
-        VolumeStep::Reserve { volume, .. } => bound.is_some() && bound != volume.metadata.name.as_ref(),
-        // A provisioner that gives up on the node removes the selection.
-        VolumeStep::Order { .. } => selected_node(claim) != Some(node),
-    }
-}
-
 /// Waits until the claims are bound as [`volumes`] has asked. After an error the pod is scheduled again.
 pub(crate) async fn provisioned(
     client: &Client,
+    volumes: &Cache<PersistentVolume>,
     steps: &[VolumeStep],
-    node: &str,
     timeout: Duration,
-    can_bind: impl Fn() -> bool,
+    node_if_bindable: impl Fn() -> Option<Arc<Node>>,
 ) -> Result<(), BindError> {
     let deadline = Instant::now() + timeout;
     for step in steps {
@@ -139,17 +128,18 @@ pub(crate) async fn provisioned(
         loop {
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(POLL_MAX);
-            if !can_bind() {
-                return Err(BindError::Interrupted);
-            }
+            let node = node_if_bindable().ok_or(BindError::Interrupted)?;
 
             let current = claims.get(&key.name).await.map_err(BindError::Claim)?;
-            if has_failed(step, &current, node) || current.metadata.deletion_timestamp.is_some() {
-                return Err(BindError::ProvisioningFailed(key.name));
-            } else if volume::held_by(&current).is_some() {
-                break;
-            } else if Instant::now() >= deadline {
-                return Err(BindError::ProvisioningTimeout(key.name, timeout));
+            let cached =
+                volume_wait::volume_name(step, &current).and_then(|name| volumes.get(&ObjectKey::new("", name)));
+            match volume_wait::progress(step, &current, cached.as_deref(), &node) {
+                Progress::Ready => break,
+                Progress::Failed(cause) => return Err(BindError::ProvisioningFailed(cause)),
+                Progress::Waiting if Instant::now() >= deadline => {
+                    return Err(BindError::ProvisioningTimeout(key.name, timeout));
+                }
+                Progress::Waiting => {}
             }
         }
     }

@@ -13,6 +13,7 @@ mod pod_resources;
 mod run;
 mod state;
 mod term;
+mod volume_wait;
 
 pub use flags::Flags;
 pub use run::{Error, Scheduler};

@@ -183,9 +183,18 @@ impl Scheduler {
             metrics.leading.set(1);
             state.follow_features(&features, term.clone());
             let devices = Devices::new(state.clone(), client.clone(), features, term.clone());
-            Term { state: state.clone(), pods: self.pods.clone(), devices, client, profiles, metrics: metrics.clone() }
-                .run(term)
-                .await;
+            Term {
+                state: state.clone(),
+                pods: self.pods.clone(),
+                nodes: self.informers.nodes.clone(),
+                volumes: self.informers.volumes.clone(),
+                devices,
+                client,
+                profiles,
+                metrics: metrics.clone(),
+            }
+            .run(term)
+            .await;
             metrics.leading.set(0);
         })
     }

@@ -22,7 +22,7 @@ use xebec_scheduler_core::internal::{ClusterEvent, Gates, QueueingHint};
 use xebec_scheduler_core::{DeviceInventory, PodInfo, SchedulingQueue, Snapshot, Waiting};
 
 pub(crate) use self::informers::Informers;
-use self::pod_events::PodState;
+use self::pod_events::{PodState, nominated_node};
 use self::waits::Phase;
 
 use crate::metrics::count_incoming;
@@ -146,12 +146,14 @@ impl State {
         inner.snapshot.clear_assumed_volumes();
 
         for pod in unbound {
-            if matches!(self.role(&pod), PodState::Pending) {
+            let role = self.role(&pod);
+            if matches!(role, PodState::Pending) {
                 inner.enqueue(&ObjectKey::of(pod.as_ref()).to_string(), &pod);
                 count_incoming("UnscheduledPodAdd", "active");
-                // The previous leader's preemptions keep their room.
-                let nominated = pod.status.nominated_node_name.as_deref();
-                inner.nominate(&pod, nominated.filter(|node| !node.is_empty()), self.now());
+            }
+            // The previous leader's preemptions keep their room.
+            if matches!(role, PodState::Pending | PodState::Gated) {
+                inner.nominate(&pod, nominated_node(&pod), self.now());
             }
         }
     }
@@ -372,6 +374,28 @@ mod tests {
             let pause = Duration::from_secs(seconds);
             assert_eq!(state.next().err(), Some(Some(pause)));
             tokio::time::advance(pause).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn another_programs_nomination_counts_also_for_a_gated_pod_and_a_late_echo_does_not() {
+        for gates in [json!([]), json!([{"name": "example.com/wait"}])] {
+            let state = leader();
+            let version = |node: Option<&str>| -> Arc<CachedPod> {
+                let metadata = json!({"namespace": "n", "name": "p", "uid": "p"});
+                let spec = json!({"containers": [], "schedulingGates": gates});
+                let pod = json!({"metadata": metadata, "spec": spec, "status": {"nominatedNodeName": node}});
+                Arc::new(from_value(pod).unwrap())
+            };
+            let change = |old: Option<Arc<CachedPod>>, new| {
+                state.pod_changed(&Change { key: ObjectKey::new("n", "p"), old, new: Some(version(new)) });
+                state.inner.lock().snapshot.nominated_node("p").map(str::to_owned)
+            };
+
+            assert_eq!(change(None, None), None);
+            assert_eq!(change(Some(version(None)), Some("a")).as_deref(), Some("a"));
+            assert_eq!(change(Some(version(Some("earlier"))), None).as_deref(), Some("a"));
+            assert_eq!(change(Some(version(Some("a"))), None), None);
         }
     }
 

@@ -1,6 +1,7 @@
 //! One term of leadership: pods are tried one after the other, bound side by side.
 
 use futures::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -35,6 +36,8 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 pub(crate) struct Term {
     pub(crate) state: Arc<State>,
     pub(crate) pods: Cache<CachedPod>,
+    pub(crate) nodes: Cache<Node>,
+    pub(crate) volumes: Cache<PersistentVolume>,
     pub(crate) devices: Devices,
     /// A client under this term's fence.
     pub(crate) client: kube::Client,
@@ -313,7 +316,8 @@ impl Attempt {
             self.nominate_waiting(node).await;
         }
         let timeout = self.profile.0.volume_timeout();
-        bind::provisioned(&term.client, volumes, node, timeout, || term.state.can_bind(pod, node)).await?;
+        let node_if_bindable = || term.nodes.get(&ObjectKey::new("", node)).filter(|_| term.state.can_bind(pod, node));
+        bind::provisioned(&term.client, &term.volumes, volumes, timeout, node_if_bindable).await?;
 
         if term.state.end_wait(pod) { Ok(()) } else { Err(BindError::Interrupted) }
     }

@@ -16,12 +16,12 @@ use super::{State, UNBOUND};
 
 /// The caches that scheduling needs besides pods.
 pub(crate) struct Informers {
-    nodes: Cache<Node>,
+    pub(crate) nodes: Cache<Node>,
     services: Cache<Service>,
     namespaces: Cache<Namespace>,
     budgets: Cache<PodDisruptionBudget>,
     claims: Cache<PersistentVolumeClaim>,
-    volumes: Cache<PersistentVolume>,
+    pub(crate) volumes: Cache<PersistentVolume>,
     classes: Cache<StorageClass>,
     csi_nodes: Cache<CSINode>,
     csi_drivers: Cache<CSIDriver>,

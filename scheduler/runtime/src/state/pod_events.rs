@@ -61,7 +61,15 @@ impl State {
         };
 
         let uid = pod.metadata.uid.clone().unwrap_or_default();
-        match self.role(pod) {
+        let role = self.role(pod);
+        if matches!(role, PodState::Pending | PodState::Gated)
+            && inner.is_leading()
+            && !inner.assumed.contains_key(&uid)
+        {
+            inner.follow_nomination(change.old.as_deref(), pod, now);
+        }
+
+        match role {
             PodState::Assigned => {
                 // A resized or relabelled pod can make room too, and so can a nominated one that went elsewhere.
                 let old = change
@@ -118,7 +126,21 @@ impl State {
     }
 }
 
+pub(super) fn nominated_node(pod: &CachedPod) -> Option<&str> {
+    pod.status.nominated_node_name.as_deref().filter(|node| !node.is_empty())
+}
+
 impl Inner {
+    /// Adopts what another program, such as a node autoscaler, has written. Our own writes show late, and by then the snapshot is
+    /// ahead of the old version.
+    fn follow_nomination(&mut self, old: Option<&CachedPod>, pod: &CachedPod, now: Duration) {
+        let before = old.filter(|old| old.metadata.uid == pod.metadata.uid).and_then(nominated_node);
+        let held = self.snapshot.nominated_node(pod.metadata.uid.as_deref().unwrap_or_default());
+        if held == before && nominated_node(pod) != before {
+            self.nominate(pod, nominated_node(pod), now);
+        }
+    }
+
     /// A nominated pod counts on its node, so a change of its labels or requests may help other pods.
     fn update_nominee(&mut self, pod: &CachedPod, now: Duration) {
         let uid = pod.metadata.uid.as_deref().unwrap_or_default();
