@@ -164,9 +164,12 @@ impl Plan<'_> {
     }
 
     /// The lowest ordinal whose missing pod is made from the new template. Without `rollingUpdate`, as upstream, a pod that the
-    /// rollout has not reached returns as it was.
+    /// rollout has not reached returns as it was, unless [`Self::roll`] would delete it again before it is ready, without end.
     fn first_updated(&self) -> i64 {
-        if self.spec.update_strategy.as_ref().is_some_and(|strategy| strategy.rolling_update.is_some()) {
+        let replaces_unready_pods = self.is_parallel() && self.observed.has_default_budget;
+        if replaces_unready_pods
+            || self.spec.update_strategy.as_ref().is_some_and(|strategy| strategy.rolling_update.is_some())
+        {
             return self.partition();
         }
         let is_current =

@@ -128,7 +128,10 @@ fn request(pod: &CachedPod, resource: &str, container: Option<&str>) -> Result<f
             let found = running.find(|container| container.name == name);
             required(found.ok_or_else(|| format!("container {name} not found in Pod {pod_name}"))?)
         }
-        (None, Some(of_pod)) => Ok(of_pod),
+        (None, Some(of_pod)) => {
+            let overhead = spec.overhead.as_ref().and_then(|overhead| milli(&overhead.get(resource)?.0));
+            Ok(of_pod + overhead.unwrap_or(0.0))
+        }
         (None, None) => running.map(required).sum(),
     }
 }

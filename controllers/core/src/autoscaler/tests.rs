@@ -393,3 +393,16 @@ fn an_installed_metrics_api_takes_the_place_of_the_kubelets() {
         assert!(status.to_string().contains(expected), "{status}");
     }
 }
+
+#[test]
+fn a_pods_own_request_includes_its_overhead() {
+    let mut observed = observed(json!({}), &[Some(400.0)]);
+    let ready = json!([{"type": "Ready", "status": "True", "lastTransitionTime": at(-900)}]);
+    let spec = json!({"containers": [], "resources": {"requests": {"cpu": "200m"}}, "overhead": {"cpu": "200m"}});
+    let status = json!({"phase": "Running", "startTime": at(-900), "conditions": ready});
+
+    observed.pods =
+        vec![crate::testing::parse(json!({"metadata": observed.pods[0].metadata, "spec": spec, "status": status}))];
+
+    assert_eq!(outcome(&observed).0, Some(2));
+}

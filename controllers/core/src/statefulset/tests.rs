@@ -129,3 +129,30 @@ fn a_parallel_set_without_max_unavailable_spares_its_healthy_members_while_one_i
         assert_eq!(deleted(&step(set(parallel.clone()), &pods, json!({}))), expected, "{first}");
     }
 }
+
+#[test]
+fn a_parallel_set_creates_no_pod_that_its_rollout_would_delete_at_once() {
+    let strategy = json!({ "type": "RollingUpdate" });
+    let mut set = set(json!({ "replicas": 3, "podManagementPolicy": "Parallel", "updateStrategy": strategy }));
+    set["status"] = json!({ "replicas": 2, "currentRevision": "old" });
+    let revision = json!({
+        "metadata": described_pod("old")["metadata"],
+        "revision": 1,
+        "data": { "spec": { "template": { "metadata": { "labels": { "app": "s" } }, "spec": { "containers": [{ "name": "old" }] } } } },
+    });
+
+    let is_created_old = |has_default_budget| {
+        let actions = reconcile(&Observed {
+            set: parse(set.clone()),
+            pods: ["s-1", "s-2"].map(|name| parse(described_pod(name))).into(),
+            volume_claims: Vec::new(),
+            revisions: vec![parse(revision.clone())],
+            has_default_budget,
+            failure: None,
+            now: NOW.parse().unwrap(),
+        });
+        created(&actions, "Pod")[0]["metadata"]["labels"]["controller-revision-hash"] == "old"
+    };
+
+    assert_eq!([false, true].map(is_created_old), [true, false]);
+}
