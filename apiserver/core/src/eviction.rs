@@ -80,13 +80,20 @@ fn spend(pod: &Value, budget: &Value, ctx: &RequestContext) -> Result<Value, Sta
         return refuse(COUNTING_SECONDS, REFUSAL, why);
     }
 
-    let forbidden = |why: &str| Err(Status::forbidden(&GroupResource::new("policy", "poddisruptionbudget"), name, why));
+    let forbidden = |why: &str, detail: &str| {
+        let message = format!("The disruption budget {name} does not allow evicting pods currently: {detail}");
+        let cause = Cause { reason: "DisruptionBudget".into(), message, field: String::new() };
+        Err(Status::forbidden(&GroupResource::new("policy", "poddisruptionbudget"), name, why).with_cause(cause))
+    };
     if number("disruptionsAllowed") < 0 {
-        return forbidden("pdb disruptions allowed is negative");
+        return forbidden("pdb disruptions allowed is negative", "pdb disruptions allowed is negative");
     }
     let unconfirmed = meta::get(budget, &["status", "disruptedPods"]).and_then(Value::as_object);
     if unconfirmed.is_some_and(|pods| pods.len() > UNCONFIRMED_MAX) {
-        return forbidden("DisruptedPods map too big - too many evictions not confirmed by PDB controller");
+        return forbidden(
+            "DisruptedPods map too big - too many evictions not confirmed by PDB controller",
+            "too many pending evictions not confirmed by PDB controller",
+        );
     }
 
     if number("disruptionsAllowed") == 0 {
@@ -145,6 +152,13 @@ mod tests {
     fn budget(allowed: i64, healthy: i64) -> Value {
         json!({"metadata": {"name": "b", "generation": 1}, "spec": {"selector": {"matchLabels": {"a": "b"}}}, "status":
             {"observedGeneration": 1, "disruptionsAllowed": allowed, "currentHealthy": healthy, "desiredHealthy": 1}})
+    }
+
+    #[test]
+    fn a_broken_budget_is_named_as_the_cause() {
+        let refused = permit(&pod("Running", "True"), &[budget(-1, 2)], &test_context(User::default())).unwrap_err();
+
+        assert_eq!((refused.code, refused.details.unwrap().causes[0].reason.as_str()), (403, "DisruptionBudget"));
     }
 
     #[test]

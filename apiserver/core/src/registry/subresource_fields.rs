@@ -86,6 +86,7 @@ impl<'a> WriteRules<'a> {
             "binding" => vec![
                 vec!["spec", "nodeName"],
                 vec!["status", "conditions"],
+                vec!["status", "nominatedNodeName"],
                 vec!["metadata", "annotations"],
                 vec!["metadata", "labels"],
             ],

@@ -166,6 +166,16 @@ fn pod_status_update(pod: &Cursor<'_>) {
         pod.immutable("status.qosClass", "status.qosClass");
     }
 
+    const NOMINATION: &str = "status.nominatedNodeName";
+    if !text(pod.old, "spec.nodeName").is_empty() && !pod.text(NOMINATION).is_empty() && pod.changed(NOMINATION) {
+        pod.at(NOMINATION).forbidden("may not be set on pods that are already bound to a node");
+    }
+    for list in ["status.initContainerStatuses", "status.containerStatuses", "status.ephemeralContainerStatuses"] {
+        for user in pod.each(list).filter_map(|status| status.get("user.linux")) {
+            linux_user(&user);
+        }
+    }
+
     let claims: HashSet<&str> = pod.list("spec.resourceClaims").iter().map(|claim| text(claim, "name")).collect();
     for claim in pod.each("status.resourceClaimStatuses") {
         if !claims.contains(claim.text("name")) {
@@ -174,6 +184,14 @@ fn pod_status_update(pod: &Cursor<'_>) {
         if let Some(name) = &claim.get("resourceClaimName") {
             formats::dns_subdomain(name);
         }
+    }
+}
+
+/// As the runtime reports it, so the range is the kernel's, and wider than that of `runAsUser`.
+fn linux_user(user: &Cursor<'_>) {
+    let ids = [user.at("uid"), user.at("gid")].into_iter().chain(user.each("supplementalGroups"));
+    for id in ids.filter(|id| u32::try_from(id.int()).is_err()) {
+        id.invalid(format!("must be between 0 and {}, inclusive", u32::MAX));
     }
 }
 

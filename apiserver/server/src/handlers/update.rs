@@ -5,9 +5,10 @@ use super::respond;
 use crate::http::Reply;
 use crate::request::ResourceRequest;
 use crate::storage::{ObjectUpdater, Pipeline, WrittenObject, check_name, create_object, prefetch, update_object};
-use serde_json::Value;
+use serde_json::{Value, json};
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::patch::apply::{Writer, track_update};
+use xebec_apiserver_core::registry::check_update_preconditions;
 use xebec_apiserver_core::registry::descriptor::default_status;
 use xebec_apiserver_core::request::{Verb, WriteOptions};
 use xebec_apiserver_core::warnings::remove_duplicate_owners;
@@ -120,13 +121,18 @@ impl ObjectUpdater for Replace<'_> {
     fn absent(&mut self) -> Result<Option<Value>, Status> {
         let creates =
             self.request.served.descriptor.strategy.create_on_update && self.request.info.subresource.is_empty();
-        // A version or identity was expected: that object is gone.
-        let expected = !meta::resource_version(&self.object).is_empty() || !meta::uid(&self.object).is_empty();
-        if !creates || expected {
+        if !creates {
             return Ok(None);
         }
 
+        // As upstream: a UID names an object that is gone, and a resourceVersion alone is ignored. After the conflict, a kubelet
+        // creates its Lease again at once.
         let mut new = self.object.clone();
+        let absent = json!({"metadata": {"name": self.request.info.name}});
+        if !meta::uid(&new).is_empty() {
+            check_update_preconditions(&self.request.served.descriptor, &new, &absent)?;
+        }
+        meta::remove(&mut new, &["metadata", "resourceVersion"]);
         track(self.request, &mut new, None);
         Ok(Some(new))
     }

@@ -98,6 +98,19 @@ async fn keys_that_are_there_twice_are_refused_or_warned_of_in_upstreams_words()
 }
 
 #[tokio::test]
+async fn an_update_creates_a_lease_that_is_gone_unless_it_names_its_uid() {
+    const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases/gone";
+    let world = World::new();
+    let api = world.client(&world.server().await, Some("admin"));
+
+    let with_uid = json!({"metadata": {"name": "gone", "resourceVersion": "7", "uid": "former"}});
+    let without = json!({"metadata": {"name": "gone", "resourceVersion": "7"}});
+
+    assert_eq!(api.put(LEASE, &with_uid).await.0, StatusCode::CONFLICT);
+    assert_eq!(api.put(LEASE, &without).await.0, StatusCode::CREATED);
+}
+
+#[tokio::test]
 async fn who_applies_a_scale_owns_the_replicas_until_another_takes_them() {
     let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));

@@ -134,6 +134,30 @@ fn a_health_report_names_the_containers_own_resources_and_each_device_once() {
 }
 
 #[test]
+fn a_binding_ends_a_nomination_and_a_bound_pod_gets_no_new_one() {
+    let nominate = json!({"status": {"nominatedNodeName": "a"}});
+    let pending = create_in(release(37), pod(json!({}))).unwrap();
+    let nominated = update_in(release(37), &pending, "status", nominate.clone()).unwrap();
+
+    let binding = json!({"spec": {"nodeName": "a"}, "status": {"nominatedNodeName": null}});
+    let bound = update_in(release(37), &nominated, "binding", binding).unwrap();
+
+    assert_eq!((&bound["spec"]["nodeName"], &bound["status"]["nominatedNodeName"]), (&json!("a"), &Value::Null));
+    assert!(update_in(release(37), &bound, "status", nominate).is_err());
+}
+
+#[test]
+fn a_containers_user_may_have_any_id_of_the_kernel() {
+    let stored = create_in(release(37), pod(json!({}))).unwrap();
+    let accepts = |uid: i64| {
+        let status = json!({"name": "c", "image": "i", "user": {"linux": {"uid": uid, "gid": 0}}});
+        update_in(release(37), &stored, "status", json!({"status": {"containerStatuses": [status]}})).is_ok()
+    };
+
+    assert_eq!([-1, 0, 4_294_967_295, 4_294_967_296].map(accepts), [false, true, true, false]);
+}
+
+#[test]
 fn a_status_without_its_claims_keeps_them_from_1_37() {
     let claims = json!({"resourceClaims": [{"name": "gpu", "resourceClaimTemplateName": "t"}]});
     let mut stored = create_in(release(37), pod(claims)).unwrap();
