@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 
 /// The namespace of the ConfigMaps.
 pub const NAMESPACE: &str = "xebec-network-policy";
+/// The annotation of a ConfigMap that has its policy's namespace and name.
+pub const SOURCE: &str = "xebec.io/network-policy";
 /// The key of a ConfigMap that has a [`Policy`] as JSON.
 pub const KEY: &str = "policy.v1.json";
 

@@ -23,7 +23,7 @@ use self::resolver::Resolver;
 use crate::{Failure, action::Action, meta};
 
 /// The annotation of a ConfigMap that has its policy's namespace and name.
-pub const SOURCE: &str = "xebec.io/network-policy";
+pub const SOURCE: &str = xebec_api::typed::network_policy::SOURCE;
 /// Below the limit of a ConfigMap.
 const BYTES_MAX: usize = 1_000_000;
 /// Rules of a resolved policy. Each may take several sets in the nftables of a node.

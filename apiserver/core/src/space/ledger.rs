@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use xebec_api::Status;
+use xebec_api::typed::network_policy;
 
 use super::{NamespaceUsage, Report, Shortage, Size, Write};
 
@@ -30,6 +31,10 @@ const OBJECTS_PERCENT: u64 = 80;
 const CRITICAL_PERCENT: u64 = 95;
 /// Objects may take this part of a master's memory. The API server and the control loops each keep copies.
 const MEMORY_PART: u64 = 6;
+/// What small updates may add beyond these two limits, as a part of them.
+const OVERRUN_PART: u64 = 10;
+/// A resolved NetworkPolicy may always grow by so much.
+const POLICY_GROWTH_BYTES: u64 = 64 << 10;
 /// A namespace with less than this part of what has run short is not its cause.
 const CAUSE_PART: u64 = 8;
 
@@ -37,7 +42,7 @@ const CAUSE_PART: u64 = 8;
 const RECOUNT_PART: u64 = 12;
 const RECOUNT_BYTES_MIN: u64 = 32 << 20;
 /// What the cluster itself needs is never refused. Objects without a namespace count under the empty name.
-const EXEMPT_NAMESPACES: [&str; 3] = ["", "kube-system", "kube-node-lease"];
+const EXEMPT_NAMESPACES: [&str; 4] = ["", "kube-system", "kube-node-lease", network_policy::NAMESPACE];
 /// Namespaces in a [`Report`].
 const REPORTED_MAX: usize = 10;
 
@@ -117,11 +122,33 @@ impl Ledger {
             return Err(refusal);
         }
 
+        self.charge(namespace, write);
+        Ok(())
+    }
+
+    /// As [`Self::admit`], for a resolved NetworkPolicy of the namespace. A refusal leaves pods open, so it is the last resort:
+    /// the namespace's own writes are refused long before.
+    ///
+    /// # Errors
+    /// 403 for a large growth, when the objects are far beyond their limit.
+    pub fn admit_resolved_policy(&mut self, namespace: &str, write: Write) -> Result<(), Status> {
+        if write.new.stored_bytes > write.old.stored_bytes + POLICY_GROWTH_BYTES
+            && let Some(shortage) = self.shortage_caused_by(namespace)
+            && self.is_overrun(shortage)
+        {
+            self.has_refused = true;
+            return Err(self.too_large(namespace, shortage));
+        }
+
+        self.charge(namespace, write);
+        Ok(())
+    }
+
+    fn charge(&mut self, namespace: &str, write: Write) {
         match self.recent.get_mut(namespace) {
             Some(periods) => periods[0] += write.new.stored_bytes,
             None => self.recent.entry(namespace.to_owned()).or_default()[0] += write.new.stored_bytes,
         }
-        Ok(())
     }
 
     /// Notes a committed write.
@@ -231,6 +258,7 @@ impl Ledger {
         if write.is_growth()
             && !write.is_deletion_step
             && let Some(shortage) = self.shortage_caused_by(namespace)
+            && (!write.is_small_update() || self.is_overrun(shortage))
         {
             return Some(self.too_large(namespace, shortage));
         }
@@ -260,6 +288,15 @@ impl Ledger {
 
         let space = (lacks_space && !self.store.is_full).then_some(Shortage::Space);
         space.into_iter().chain(lacks_memory.then_some(Shortage::Memory))
+    }
+
+    /// Whether small updates have added all that they may.
+    fn is_overrun(&self, shortage: Shortage) -> bool {
+        let limit = match shortage {
+            Shortage::Space => self.store.limit_bytes / 100 * OBJECTS_PERCENT,
+            Shortage::Memory => self.memory_bytes_max,
+        };
+        self.total.weight(shortage) > limit + limit / OVERRUN_PART
     }
 
     /// A cause is the largest namespace, and any that has half as much.

@@ -15,4 +15,4 @@ mod write;
 
 pub use ledger::{Ledger, RECENT_PERIOD, StoreUsage};
 pub use report::{NamespaceUsage, Report, Shortage};
-pub use write::{Size, Write};
+pub use write::{Size, Write, charged_namespace};

@@ -1,14 +1,14 @@
 //! What an object and a write cost in the store and in memory.
 
+use std::borrow::Cow;
 use std::ops::{AddAssign, SubAssign};
 
 use xebec_api::codec;
+use xebec_api::typed::network_policy;
 
-/// An update within so many bytes is no growth, so that statuses, Leases and finalizers keep working in a refused namespace.
+/// What an update may add in a namespace that may not grow, so that statuses, Leases and finalizers keep working.
 const SMALL_GROWTH_BYTES: u64 = 1 << 10;
-/// The part of an object's decoded size that counts. The limit on memory allows for several copies, of which few are decoded.
-const DECODED_PART: u64 = 2;
-/// Of a pod, the masters decode only some fields (ADR 111).
+/// The part of a pod's decoded size that counts: the masters decode only some of its fields (ADR 111).
 const DECODED_PART_OF_POD: u64 = 8;
 
 /// The bytes of one object, or of many.
@@ -31,13 +31,25 @@ pub struct Write {
     pub is_deletion_step: bool,
 }
 
+/// The namespace that an object counts against: its own, but for a resolved NetworkPolicy, which may be far larger than the policy
+/// that it was made of.
+pub fn charged_namespace<'a>(namespace: &'a str, stored: &[u8]) -> Cow<'a, str> {
+    if namespace != network_policy::NAMESPACE {
+        return namespace.into();
+    }
+
+    let annotations = codec::decode_at(stored, &["metadata", "annotations"]).unwrap_or_default();
+    let source = annotations[network_policy::SOURCE].as_str().and_then(|source| source.split_once('/'));
+    source.map_or(namespace.into(), |(of_policy, _)| of_policy.to_owned().into())
+}
+
 impl Size {
     /// Of an object in its stored form, which is empty where there is none.
     pub fn of(stored: &[u8]) -> Self {
         let plain = Self::plain(stored.len() as u64);
         let Some((type_name, decoded_bytes)) = codec::decoded_size(stored) else { return plain };
 
-        let part = if type_name == "core.v1.Pod" { DECODED_PART_OF_POD } else { DECODED_PART };
+        let part = if type_name == "core.v1.Pod" { DECODED_PART_OF_POD } else { 1 };
         Self { memory_bytes: plain.memory_bytes.max(decoded_bytes as u64 / part), ..plain }
     }
 
@@ -74,8 +86,11 @@ impl Write {
     }
 
     pub(super) fn is_growth(self) -> bool {
-        let allowed_bytes = if self.old.stored_bytes == 0 { 0 } else { self.old.stored_bytes + SMALL_GROWTH_BYTES };
-        self.new.stored_bytes > allowed_bytes
+        self.new.stored_bytes > self.old.stored_bytes
+    }
+
+    pub(super) fn is_small_update(self) -> bool {
+        self.old.stored_bytes > 0 && self.new.stored_bytes <= self.old.stored_bytes + SMALL_GROWTH_BYTES
     }
 }
 
@@ -97,14 +112,16 @@ mod tests {
         let secret = size("", "Secret", &json!({"data": {"a": "AAAA".repeat(250_000)}}));
 
         assert!(role.memory_bytes > 5 * role.stored_bytes, "{role:?}");
-        assert_eq!(secret.memory_bytes, secret.stored_bytes);
+        assert!(secret.memory_bytes < secret.stored_bytes + 2_000, "{secret:?}");
     }
 
     #[test]
-    fn a_creation_is_growth_and_a_small_update_is_not() {
-        let grows = |old: usize, new: usize| Write::between(&vec![0; old], &vec![0; new]).is_growth();
+    fn a_resolved_policy_counts_against_the_namespace_of_its_policy() {
+        let map = json!({"metadata": {"annotations": {network_policy::SOURCE: "shop/deny-all"}}});
+        let map = codec::encode_envelope(&GroupVersionKind::new("", "v1", "ConfigMap"), &map).unwrap();
 
-        assert_eq!([grows(0, 100), grows(5_000, 20_000)], [true; 2]);
-        assert_eq!([grows(5_000, 5_100), grows(1_000_000, 1_000_000), grows(100, 0)], [false; 3]);
+        assert_eq!(charged_namespace(network_policy::NAMESPACE, &map), "shop");
+        assert_eq!(charged_namespace(network_policy::NAMESPACE, b"ciphertext"), network_policy::NAMESPACE);
+        assert_eq!(charged_namespace("other", &map), "other");
     }
 }

@@ -163,6 +163,10 @@ struct Spend<'a> {
 }
 
 impl ObjectUpdater for Spend<'_> {
+    fn is_deletion_step(&self) -> bool {
+        true
+    }
+
     fn apply(&mut self, stored: &Value) -> Result<Value, Status> {
         match eviction::permit(self.pod, std::slice::from_ref(stored), &self.request.ctx)? {
             Permit::Spend(spent) => Ok(spent),
@@ -179,6 +183,10 @@ struct Mark<'a> {
 }
 
 impl ObjectUpdater for Mark<'_> {
+    fn is_deletion_step(&self) -> bool {
+        true
+    }
+
     fn apply(&mut self, stored: &Value) -> Result<Value, Status> {
         let descriptor = &self.request.served.descriptor;
         check_resource_version(descriptor, stored, Some(self.uid), self.version.as_deref())?;

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use xebec_apiserver_core::space::{NamespaceUsage, Size};
+use xebec_apiserver_core::space::{NamespaceUsage, Size, charged_namespace};
 use xebec_metrics::Gauge;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -81,7 +81,7 @@ async fn count(objects: &Objects) -> Result<HashMap<String, Size>, StoreError> {
             for kv in &page.kvs {
                 let key = String::from_utf8_lossy(&kv.key[prefix.len()..]);
                 let namespace = key.split_once('/').filter(|_| served.descriptor.namespaced).unwrap_or_default().0;
-                let size = by_namespace.entry(namespace.to_owned()).or_default();
+                let size = by_namespace.entry(charged_namespace(namespace, &kv.value).into_owned()).or_default();
                 *size += Size::of(&kv.value);
                 size.stored_bytes += kv.key.len() as u64;
             }

@@ -17,7 +17,6 @@ use xebec_api::{Status, codec, meta};
 use xebec_apiserver_core::admission::{Operation, Options};
 use xebec_apiserver_core::registry::{ResourceDescriptor, check_update_preconditions, deletion};
 use xebec_apiserver_core::request::WriteOptions;
-use xebec_apiserver_core::space::Write as Sizes;
 use xebec_apiserver_core::subresource;
 use xebec_failpoints::{Failpoint, is_enabled};
 
@@ -52,7 +51,7 @@ struct Write {
     object: WrittenObject,
     /// The revision of an object that the transaction deletes. As upstream, ending a deletion makes no new version.
     last_revision: Option<i64>,
-    sizes: Sizes,
+    admitted: space::Admitted,
     allocations: Allocations,
     _charges: Charges,
 }
@@ -77,7 +76,7 @@ pub(super) async fn attempt(
 
     Ok(match commit(&request.objects, write.txn, request.fence.as_ref()).await? {
         Commit::Done(revision) => {
-            pipeline.space.record(request, write.sizes);
+            pipeline.space.record(request, &write.admitted);
             Outcome::Committed(write.object.committed_at(write.last_revision.unwrap_or(revision))?)
         }
         Commit::Refused(index) => match write.allocations.refused(request, &write.name, index) {
@@ -143,9 +142,9 @@ async fn decide(
     }
 
     let is_pod_status = served.descriptor.is("", "Pod") && request.info.subresource == "status";
-    let mut sizes = Sizes::between(&stored.bytes, if removes { &[] } else { &encoded });
-    sizes.is_deletion_step = space::is_deletion_step(old, &new, is_pod_status);
-    pipeline.space.admit(request, sizes).await?;
+    let is_deletion_step = change.is_deletion_step() || space::is_deletion_step(old, &new, is_pod_status);
+    let replacement = if removes { &[][..] } else { &encoded };
+    let admitted = pipeline.space.admit(request, &stored.bytes, replacement, is_deletion_step).await?;
 
     let mut txn = compare_and_set(request, &stored, (!removes).then_some(&encoded[..]));
     allocations.join(&mut txn)?;
@@ -158,7 +157,7 @@ async fn decide(
         name: meta::name(old).to_owned(),
         object: WrittenObject::new(served, new, &encoded),
         last_revision: removes.then_some(stored.revision),
-        sizes,
+        admitted,
         allocations,
         _charges: charges,
     })))

@@ -12,7 +12,6 @@ use serde_json::{Map, Value};
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::admission::{Operation, Options};
 use xebec_apiserver_core::request::WriteOptions;
-use xebec_apiserver_core::space::Write;
 
 /// Attempts at a generated name.
 const NAME_ATTEMPTS_MAX: u64 = 8;
@@ -156,8 +155,7 @@ async fn insert(
 
         let key = objects.key(served, namespace, name);
         let encoded = objects.encode(served, &new).await?;
-        let sizes = Write::between(&[], &encoded);
-        pipeline.space.admit(request, sizes).await?;
+        let admitted = pipeline.space.admit(request, &[], &encoded, false).await?;
 
         let object = WrittenObject::new(served, objects.as_read(served, new, &encoded).await?, &encoded);
         let mut txn = Txn {
@@ -177,7 +175,7 @@ async fn insert(
         match commit(&request.objects, txn, request.fence.as_ref()).await {
             Err(status) => return Ok(Creation::CommitFailed(status)),
             Ok(Commit::Done(revision)) => {
-                pipeline.space.record(request, sizes);
+                pipeline.space.record(request, &admitted);
                 return Ok(object.committed_at(revision).map_or_else(Creation::CommitFailed, Creation::Created));
             }
             Ok(Commit::Refused(0)) => return Ok(Creation::NameTaken(name.clone())),

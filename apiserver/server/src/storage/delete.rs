@@ -15,7 +15,6 @@ use xebec_api::{Status, meta};
 use xebec_apiserver_core::admission::{Operation, Options};
 use xebec_apiserver_core::registry::deletion::{self, Deletion};
 use xebec_apiserver_core::request::DeleteOptions;
-use xebec_apiserver_core::space::Write;
 
 /// Tries of a delete without a resourceVersion, while others write the same object.
 const CONFLICT_ATTEMPTS_MAX: usize = 16;
@@ -111,8 +110,7 @@ async fn try_delete(
     if !options.dry_run {
         // Marking stores a whole new copy of the object.
         let marked = txn.puts.iter().find(|(key, _)| *key == stored.key).map_or(&[][..], |(_, encoded)| encoded);
-        let sizes = Write { is_deletion_step: true, ..Write::between(&stored.bytes, marked) };
-        pipeline.space.admit(request, sizes).await?;
+        let admitted = pipeline.space.admit(request, &stored.bytes, marked, true).await?;
 
         announce_change(&request.served, &mut txn);
         let first_of_proof = txn.checks.len();
@@ -122,7 +120,7 @@ async fn try_delete(
             Commit::Refused(index) if index >= first_of_proof => return Ok(Attempt::CauseChanged),
             Commit::Refused(_) => return Ok(Attempt::Conflict),
         }
-        pipeline.space.record(request, sizes);
+        pipeline.space.record(request, &admitted);
     }
     Ok(Attempt::Done(if gone { Deleted::Gone(object) } else { Deleted::Marked(object) }))
 }

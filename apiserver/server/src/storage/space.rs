@@ -3,12 +3,13 @@
 use crate::request::ResourceRequest;
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::Value;
+use std::borrow::Cow;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 use xebec_api::{Status, meta};
 use xebec_apiserver_core::SYSTEM_MASTERS;
-use xebec_apiserver_core::space::{Ledger, Write};
+use xebec_apiserver_core::space::{Ledger, Write, charged_namespace};
 
 /// How long a step of a deletion waits for space. The ledger forgets a namespace's writes sooner, and a request may take longer.
 const DELETION_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -17,6 +18,13 @@ const DELETION_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 pub struct Space {
     ledger: Mutex<Ledger>,
     measurement_needed: Notify,
+}
+
+/// A write that may be committed, for [`Space::record`].
+pub(super) struct Admitted {
+    /// `None` for that of the request.
+    other_namespace: Option<String>,
+    write: Write,
 }
 
 /// Whether a deletion may depend on this update. A kubelet reports a pod's end before it removes it.
@@ -42,9 +50,29 @@ impl Space {
         self.measurement_needed.notified().await;
     }
 
+    /// Decides on a write by its object's stored forms, which are empty where there is none.
+    pub(super) async fn admit(
+        &self,
+        request: &ResourceRequest,
+        old: &[u8],
+        new: &[u8],
+        is_deletion_step: bool,
+    ) -> Result<Admitted, Status> {
+        let write = Write { is_deletion_step, ..Write::between(old, new) };
+        match charged_namespace(namespace(request), if new.is_empty() { old } else { new }) {
+            Cow::Borrowed(_) => {
+                self.admit_own(request, write).await.map(|()| Admitted { other_namespace: None, write })
+            }
+            Cow::Owned(of_policy) => {
+                self.ledger().admit_resolved_policy(&of_policy, write)?;
+                Ok(Admitted { other_namespace: Some(of_policy), write })
+            }
+        }
+    }
+
     /// A step of a deletion waits where another write is refused. An administrator is never refused: the repair, or a migration of
     /// the objects, may need writes.
-    pub(super) async fn admit(&self, request: &ResourceRequest, write: Write) -> Result<(), Status> {
+    async fn admit_own(&self, request: &ResourceRequest, write: Write) -> Result<(), Status> {
         let mut first_refusal = None;
         loop {
             let Err(refusal) = self.ledger().admit(namespace(request), write) else { return Ok(()) };
@@ -57,9 +85,9 @@ impl Space {
         }
     }
 
-    pub(super) fn record(&self, request: &ResourceRequest, write: Write) {
+    pub(super) fn record(&self, request: &ResourceRequest, admitted: &Admitted) {
         let mut ledger = self.ledger();
-        ledger.record(namespace(request), write);
+        ledger.record(admitted.other_namespace.as_deref().unwrap_or(namespace(request)), admitted.write);
         if ledger.needs_measurement() {
             self.measurement_needed.notify_one();
         }

@@ -33,6 +33,11 @@ pub trait ObjectUpdater: Send {
         false
     }
 
+    /// Whether the update is part of a request that deletes an object. It then waits for space, and is not refused.
+    fn is_deletion_step(&self) -> bool {
+        false
+    }
+
     /// The object to create where there is none; `None`: that is a 404.
     fn absent(&mut self) -> Result<Option<Value>, Status> {
         Ok(None)

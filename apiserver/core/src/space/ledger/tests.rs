@@ -67,13 +67,30 @@ fn nobody_is_refused_for_what_the_system_or_many_small_namespaces_hold() {
 
 #[test]
 fn a_refused_namespace_may_delete_shrink_and_update() {
-    let mut full = ledger(900, &[("a", 900)]);
+    let mut full = ledger(850, &[("a", 850)]);
     let growing_step = Write { is_deletion_step: true, ..write(5_000, 20_000) };
 
     for write in [DELETE, REWRITE, MARK, write(MIB, 1_000), write(5_000, 5_100), growing_step] {
         assert_eq!(code(&mut full, "a", write), 200, "{write:?}");
     }
     assert_eq!([write(0, 100), write(5_000, 20_000)].map(|write| code(&mut full, "a", write)), [403; 2]);
+}
+
+#[test]
+fn small_updates_add_only_so_much() {
+    let mut overrun = ledger(890, &[("a", 890)]);
+
+    assert_eq!([write(5_000, 5_100), write(5_000, 5_000)].map(|write| code(&mut overrun, "a", write)), [403, 200]);
+}
+
+#[test]
+fn a_resolved_policy_is_refused_last_and_only_if_it_is_large() {
+    let passes = |used_mib, namespace, write| {
+        ledger(used_mib, &[("a", used_mib)]).admit_resolved_policy(namespace, write).is_ok()
+    };
+
+    assert!(passes(850, "a", CREATE) && !passes(890, "a", CREATE));
+    assert!(passes(890, "a", write(0, 1_000)) && passes(890, "a", REWRITE) && passes(890, "quiet", CREATE));
 }
 
 #[test]
