@@ -16,6 +16,11 @@ const NUMBER_BYTES: usize = 8;
 const ALLOCATION_BYTES: usize = 8;
 /// A key and a value in a tree's node, which is about half full.
 const MAP_ENTRY_BYTES: usize = 4 * HANDLE_BYTES;
+/// Any JSON, such as a ControllerRevision's template. It is kept as a tree of values.
+const RAW_EXTENSION: &str = "runtime.RawExtension";
+/// What each map and each further value of such a tree takes.
+const JSON_MAP_BYTES: usize = 400;
+const JSON_VALUE_BYTES: usize = 64;
 /// Levels of structs inside one struct. Only a CRD's schema, which contains itself, has more.
 const INLINE_DEPTH_MAX: usize = 10;
 
@@ -73,13 +78,23 @@ fn heap_bytes(ty: &Type, message: &[u8], depth: usize) -> Result<usize, Error> {
         };
 
         let Wire::Bytes(bytes @ [_, ..]) = wire else { continue };
-        let nested = field.element_type().filter(|ty| ty.special.is_none() && field.container != Container::Map);
-        total += match nested {
-            Some(ty) => heap_bytes(ty, bytes, depth)?,
-            None => bytes.len() + ALLOCATION_BYTES,
+        total += match field.element_type().filter(|_| field.container != Container::Map) {
+            Some(ty) if ty.special.is_none() => heap_bytes(ty, bytes, depth)?,
+            Some(ty) if ty.name == RAW_EXTENSION => json_bytes(bytes),
+            _ => bytes.len() + ALLOCATION_BYTES,
         };
     }
     Ok(total)
+}
+
+/// By its punctuation, also that inside strings.
+fn json_bytes(json: &[u8]) -> usize {
+    let of_byte = |byte: &u8| match byte {
+        b'{' => JSON_MAP_BYTES,
+        b',' => JSON_VALUE_BYTES,
+        _ => 1,
+    };
+    json.iter().map(of_byte).sum()
 }
 
 #[cfg(test)]
@@ -112,6 +127,14 @@ mod tests {
         let size = size_of_pod(&json!({"hostname": "x".repeat(1_000_000)}));
 
         assert!((1_000_000..1_010_000).contains(&size), "{size}");
+    }
+
+    #[test]
+    fn embedded_json_counts_by_its_maps() {
+        let revision = json!({"data": {"env": vec![json!({"name": "a"}); 1_000]}});
+        let stored = encode_envelope(&GroupVersionKind::new("apps", "v1", "ControllerRevision"), &revision).unwrap();
+
+        assert!(decoded_size(&stored).unwrap().1 > 1_000 * JSON_MAP_BYTES);
     }
 
     #[test]

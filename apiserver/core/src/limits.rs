@@ -13,6 +13,8 @@ pub const OBJECT_DEPTH_MAX: usize = 100;
 pub const STORED_DEPTH_MAX: usize = 112;
 /// Largest request body, and largest result of a patch or mutation, in bytes of JSON (upstream's `MaxRequestBodyBytes`).
 pub const BODY_BYTES_MAX: usize = 3 * 1024 * 1024;
+/// Longest name of any object. Escaped in a path, or in a continue token, it must fit into a URL of 64 KiB.
+pub const NAME_BYTES_MAX: usize = 4096;
 /// Maps in a request body.
 pub const BODY_MAPS_MAX: usize = Budget::BODY.maps;
 /// Values in a request body.

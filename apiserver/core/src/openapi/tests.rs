@@ -169,6 +169,12 @@ fn required_fields_follow_the_release() {
 
     assert_eq!(required(Release::OLDEST), json!(["revision"]));
     assert_eq!(required(Release::NEWEST), json!(["data"]));
+
+    let at_1_36 = v3_document("1.36".parse().unwrap(), "apis/discovery.k8s.io/v1", &[]).unwrap();
+    assert_eq!(
+        at_1_36["components"]["schemas"]["io.k8s.api.discovery.v1.EndpointSlice"]["required"],
+        json!(["addressType"])
+    );
 }
 
 #[test]

@@ -6,6 +6,7 @@ use xebec_api::{Features, Status, field, meta, name_rules};
 use super::descriptor::{ResourceDescriptor, default_status};
 use super::strategy::{GenerationRule, StatusRule};
 use crate::context::RequestContext;
+use crate::limits::NAME_BYTES_MAX;
 use crate::metadata::{validate_finalizers, validate_metadata_in, validate_metadata_update};
 use crate::patch::{keep_times_if_unchanged, without_managed_fields};
 use crate::recorder::Recorder;
@@ -200,6 +201,10 @@ impl<'a> WriteRules<'a> {
             if self.is_on(descriptor.strategy.name_gate) { name_rules::dns_label } else { descriptor.strategy.name };
 
         let mut errors = validate_metadata_in(self.features.release, object, descriptor.namespaced, name_rule);
+        // Upstream has no limit for the names of roles, bindings and Events.
+        if errors.is_empty() && meta::name(object).len() > NAME_BYTES_MAX {
+            errors.push(field::Error::too_long(&field::Path::new("metadata").child("name"), NAME_BYTES_MAX));
+        }
         if descriptor.strategy.qualifies_finalizers {
             errors.extend(validate_finalizers(object));
         }

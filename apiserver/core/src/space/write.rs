@@ -11,6 +11,9 @@ const SMALL_GROWTH_BYTES: u64 = 1 << 10;
 /// The part of a pod's decoded size that counts: the masters decode only some of its fields (ADR 111).
 const DECODED_PART_OF_POD: u64 = 8;
 
+/// The control loops keep a resolved NetworkPolicy both decoded and as JSON.
+const COPIES_OF_RESOLVED_POLICY: u64 = 2;
+
 /// The bytes of one object, or of many.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Size {
@@ -45,8 +48,11 @@ pub fn charged_namespace<'a>(namespace: &'a str, stored: &[u8]) -> Cow<'a, str> 
 
 impl Size {
     /// Of an object in its stored form, which is empty where there is none.
-    pub fn of(stored: &[u8]) -> Self {
+    pub fn of(namespace: &str, stored: &[u8]) -> Self {
         let plain = Self::plain(stored.len() as u64);
+        if namespace == network_policy::NAMESPACE {
+            return Self { memory_bytes: plain.memory_bytes * COPIES_OF_RESOLVED_POLICY, ..plain };
+        }
         let Some((type_name, decoded_bytes)) = codec::decoded_size(stored) else { return plain };
 
         let part = if type_name == "core.v1.Pod" { DECODED_PART_OF_POD } else { 1 };
@@ -76,12 +82,13 @@ impl SubAssign for Size {
 
 impl Write {
     /// From the stored forms before and after it, which are empty where there is no object.
-    pub fn between(old: &[u8], new: &[u8]) -> Self {
+    pub fn between(namespace: &str, old: &[u8], new: &[u8]) -> Self {
         let is_update = !old.is_empty() && !new.is_empty();
 
         // Most writes change a status. They are spared the estimates, and the next count corrects what that misses.
         let is_small = is_update && old.len().abs_diff(new.len()) as u64 <= SMALL_GROWTH_BYTES;
-        let size = |stored: &[u8]| if is_small { Size::plain(stored.len() as u64) } else { Size::of(stored) };
+        let size =
+            |stored: &[u8]| if is_small { Size::plain(stored.len() as u64) } else { Size::of(namespace, stored) };
         Self { old: size(old), new: size(new), is_deletion_step: false }
     }
 
@@ -102,7 +109,7 @@ mod tests {
     use super::*;
 
     fn size(group: &str, kind: &str, object: &Value) -> Size {
-        Size::of(&codec::encode_envelope(&GroupVersionKind::new(group, "v1", kind), object).unwrap())
+        Size::of("a", &codec::encode_envelope(&GroupVersionKind::new(group, "v1", kind), object).unwrap())
     }
 
     #[test]

@@ -11,6 +11,7 @@ use http::StatusCode;
 use std::sync::Arc;
 use std::time::Duration;
 use xebec_api::Status;
+use xebec_apiserver_core::limits::NAME_BYTES_MAX;
 use xebec_apiserver_core::request::{ListOptions, ResourceVersionMatch, Verb};
 use xebec_failpoints::{Failpoint, is_enabled};
 
@@ -263,7 +264,7 @@ fn from_snapshot(
     for (key, entry) in matching.by_ref() {
         listed.entries.push(Arc::clone(entry));
         bytes += entry.size_bytes();
-        if is_full(request, limit, listed.entries.len(), bytes) {
+        if is_full(request, limit, listed.entries.len(), bytes) && can_end_page(key) {
             last = Some(Arc::clone(key));
             break;
         }
@@ -286,7 +287,12 @@ fn from_snapshot(
 /// The deletion of a collection has no further pages, and bounds its own memory.
 fn is_full(request: &ResourceRequest, limit: usize, objects: usize, bytes: usize) -> bool {
     let is_paging = request.info.verb == Verb::List && limit <= PAGER_LIMIT;
-    limit > 0 && (objects == limit || (is_paging && bytes >= PAGE_BYTES_MAX))
+    limit > 0 && (objects >= limit || (is_paging && bytes >= PAGE_BYTES_MAX))
+}
+
+/// The continue token holds the key. An earlier release may have stored a name that is too long for a URL.
+fn can_end_page(key: &str) -> bool {
+    key.len() <= 2 * NAME_BYTES_MAX
 }
 
 struct Page<'a> {
@@ -332,7 +338,7 @@ async fn from_store(request: &ResourceRequest, page: Page<'_>) -> Result<Listed,
 
             bytes += entry.size_bytes();
             listed.entries.push(entry);
-            if is_full(request, page.limit, listed.entries.len(), bytes) && left > 0 {
+            if is_full(request, page.limit, listed.entries.len(), bytes) && can_end_page(&key) && left > 0 {
                 listed.rest = ContinueToken::after(listed.revision, key.strip_prefix(&local).unwrap_or(&key)).encode();
                 listed.remaining = (!request.has_selector()).then_some(left);
                 return Ok(listed);

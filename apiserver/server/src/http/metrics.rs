@@ -228,7 +228,9 @@ impl Metrics {
                 (whole, self.sli_durations.get_or_create_owned(&labels.request))
             });
             whole.observe(duration.as_secs_f64());
-            sli.observe(duration.saturating_sub(outcome.waited).as_secs_f64());
+            if !outcome.is_dry_run {
+                sli.observe(duration.saturating_sub(outcome.waited).as_secs_f64());
+            }
         }
     }
 
@@ -328,6 +330,19 @@ mod tests {
 
         follow("LIST", false).into_body().collect().await.unwrap();
         assert_eq!(value("apiserver_response_sizes_sum"), "5.0");
+    }
+
+    #[test]
+    fn a_dry_run_does_not_count_in_the_sli() {
+        let metrics = Metrics::new();
+        for is_dry_run in [true, false] {
+            let outcome = Outcome { code: 200, is_dry_run, duration: Some(Duration::ZERO), waited: Duration::ZERO };
+            metrics.observe(RequestLabels::default(), &outcome);
+        }
+
+        let text = metrics.render(std::iter::empty());
+        let count = text.lines().find(|line| line.starts_with("apiserver_request_sli_duration_seconds_count"));
+        assert!(count.unwrap().ends_with(" 1"), "{text}");
     }
 
     #[test]

@@ -82,7 +82,7 @@ async fn count(objects: &Objects) -> Result<HashMap<String, Size>, StoreError> {
                 let key = String::from_utf8_lossy(&kv.key[prefix.len()..]);
                 let namespace = key.split_once('/').filter(|_| served.descriptor.namespaced).unwrap_or_default().0;
                 let size = by_namespace.entry(charged_namespace(namespace, &kv.value).into_owned()).or_default();
-                *size += Size::of(&kv.value);
+                *size += Size::of(namespace, &kv.value);
                 size.stored_bytes += kv.key.len() as u64;
             }
 

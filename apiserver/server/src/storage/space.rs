@@ -58,7 +58,7 @@ impl Space {
         new: &[u8],
         is_deletion_step: bool,
     ) -> Result<Admitted, Status> {
-        let write = Write { is_deletion_step, ..Write::between(old, new) };
+        let write = Write { is_deletion_step, ..Write::between(namespace(request), old, new) };
         match charged_namespace(namespace(request), if new.is_empty() { old } else { new }) {
             Cow::Borrowed(_) => {
                 self.admit_own(request, write).await.map(|()| Admitted { other_namespace: None, write })

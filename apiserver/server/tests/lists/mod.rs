@@ -204,3 +204,25 @@ async fn an_informers_list_comes_whole_from_the_cache() {
     let whole = api.get(&format!("{MAPS}?limit=1&resourceVersion=0")).await.1;
     assert_eq!((contents(&whole).len(), &whole["metadata"]["continue"]), (3, &Value::Null));
 }
+
+#[tokio::test]
+async fn a_name_that_is_too_long_for_a_url_is_refused_and_a_stored_one_ends_no_page() {
+    const ROLES: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/default/roles";
+    let world = World::new();
+    let api = world.client(&world.server().await, Some("admin"));
+    let role = |name: &str| json!({"metadata": {"namespace": "default", "name": name}});
+    let long = "a".repeat(70_000);
+
+    assert_eq!(api.post(ROLES, &role(&long)).await.0, StatusCode::UNPROCESSABLE_ENTITY);
+
+    let kind = xebec_api::GroupVersionKind::new("rbac.authorization.k8s.io", "v1", "Role");
+    let stored = codec::encode_envelope(&kind, &role(&long)).unwrap();
+    world.store(&format!("/registry/roles/default/{long}"), stored.into()).await;
+    for name in ["b", "c"] {
+        api.create(ROLES, &role(name)).await;
+    }
+    let (_, first) = api.get(&format!("{ROLES}?limit=1")).await;
+    let (_, rest) = api.get(&format!("{ROLES}?continue={}", first["metadata"]["continue"].as_str().unwrap())).await;
+
+    assert_eq!([&first, &rest].map(|page| page["items"].as_array().unwrap().len()), [2, 1]);
+}
