@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Each step's name and its arguments to xtask; the short ones first. `PREVIOUS`, `THIS` and `OUT` stand for paths.
-const STEPS: [(&str, &str); 42] = [
+const STEPS: [(&str, &str); 43] = [
     ("tutorial", "tutorial"),
     ("ingress", "ingress"),
     ("upgrade", "upgrade --previous PREVIOUS"),
@@ -30,6 +30,7 @@ const STEPS: [(&str, &str); 42] = [
     ("fleet", "fleet"),
     ("agent-upgrade", "agent-upgrade"),
     ("addons", "addons"),
+    ("ecosystem", "ecosystem"),
     ("undo", "undo"),
     ("changes", "bench changes --changes 50000"),
     ("point-in-time", "chaos --installed --point-in-time 5 --out OUT"),

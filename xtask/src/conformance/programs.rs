@@ -90,6 +90,13 @@ pub fn helm() -> Result<PathBuf> {
     from_conda_forge("helm", "kubernetes-helm=4.2.0", "helm")
 }
 
+/// OpenTofu, and the directory of plugins that has its provider for Kubernetes.
+pub fn opentofu() -> Result<(PathBuf, PathBuf)> {
+    let tofu = from_conda_forge("opentofu", "opentofu=1.11.5 terraform-provider-kubernetes=3.1.0", "tofu")?;
+    let plugins = tofu.ancestors().nth(2).context("tofu is in no environment")?.join("plugins");
+    Ok((tofu, plugins))
+}
+
 /// Argo CD's client, which is each of its servers too.
 pub fn argo_cd() -> Result<PathBuf> {
     from_conda_forge("argo-cd", "argocd-cli=3.4.3", "argocd")
@@ -124,7 +131,8 @@ pub fn go_vet(module: &str) -> Result<()> {
     succeed(go(module)?.args(["vet", NO_DWARF, "./..."]))
 }
 
-pub(super) fn go(module: &str) -> Result<Command> {
+/// The `go` command in a module of the checkout.
+pub fn go(module: &str) -> Result<Command> {
     let go = shell::find_program("go").map_or_else(|| from_conda_forge("go", "go", "go"), Ok);
     let mut command = Command::new(go.context("Go 1.27 or later is needed")?);
     command.current_dir(build::root().join(module)).env("CGO_ENABLED", "0");
@@ -160,7 +168,8 @@ pub fn from_conda_forge(name: &str, packages: &str, program: &str) -> Result<Pat
     Ok(path)
 }
 
-pub(super) fn succeed(command: &mut Command) -> Result<()> {
+/// Runs a command with inherited output.
+pub fn succeed(command: &mut Command) -> Result<()> {
     let status = command.status().with_context(|| format!("failed to run {command:?}"))?;
     ensure!(status.success(), "{command:?} failed ({status})");
     Ok(())

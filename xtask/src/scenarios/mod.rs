@@ -3,6 +3,7 @@
 mod addons;
 mod argo_cd;
 mod compaction;
+mod ecosystem;
 mod faults;
 mod helm;
 mod images;
@@ -35,6 +36,8 @@ pub enum Scenario {
     /// Restart the agents one by one under probed pods, a webhook and open flows
     #[command(after_help = "--pods N --previous BINARY --downtime SECONDS")]
     AgentUpgrade(crate::Forwarded),
+    /// Let Helm, OpenTofu, Argo CD, metrics-server, KEDA and Gatekeeper work while the leading master is killed
+    Ecosystem(ecosystem::Flags),
     /// Serve the guestbook over HTTPS through an Ingress and an HTTPRoute, and kill the leading master
     Ingress(Flags),
     /// Move a kubeadm cluster with running pods to three Xebec masters, and back
@@ -71,6 +74,7 @@ impl Scenario {
         match self {
             Self::Addons(flags) => addons::run(flags),
             Self::AgentUpgrade(arguments) => crate::parity::node::upgrade(&arguments.words),
+            Self::Ecosystem(flags) => ecosystem::run(flags),
             Self::Ingress(flags) => Testbed::run("ingress", flags, &images::applications()?, ingress::run),
             Self::Kubeadm(flags) => Testbed::run("kubeadm", flags, &images::kubernetes()?, kubeadm::run),
             Self::Tutorial(flags) => Testbed::run("tutorial", flags, &images::applications()?, tutorial::run),
