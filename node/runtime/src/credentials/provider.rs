@@ -127,7 +127,9 @@ impl Provider {
         let keys = [("Image", repository.as_str()), ("Registry", registry), ("Global", "")];
 
         let responses = self.responses(token.map(AccountToken::cache_scope));
-        let mut responses = responses.lock().await;
+        // Otherwise each pod would wait out the runs of all before it, while the plugin hangs.
+        let locked = tokio::time::timeout(process::TIMEOUT, responses.lock()).await;
+        let mut responses = locked.map_err(|_| "timed out waiting for its run for another pod")?;
         responses.retain(|_, (_, expiry)| Instant::now() < *expiry);
         if let Some((keyring, _)) = keys.iter().find_map(|(_, key)| responses.get(*key)) {
             return Ok(keyring.clone());

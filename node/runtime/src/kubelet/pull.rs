@@ -80,6 +80,23 @@ fn hash(credential: &Credential) -> String {
     data_encoding::HEXLOWER.encode(&digest)
 }
 
+/// A pull with a pod's credentials. Dropping it ends it in the records if no image has arrived: it has failed, or its pod was deleted.
+struct UnfinishedPull<'a> {
+    puller: &'a Puller,
+    image: &'a str,
+    has_image: bool,
+}
+
+impl Drop for UnfinishedPull<'_> {
+    fn drop(&mut self) {
+        if !self.has_image
+            && let Err(error) = self.puller.update(|records| records.end(self.image))
+        {
+            tracing::warn!(image = self.image, %error, "failed to record the end of an image pull");
+        }
+    }
+}
+
 impl Puller {
     pub(super) fn new(data_dir: &Path, parallel_max: Option<u16>) -> Self {
         let dir = data_dir.join("image-pulls");
@@ -95,6 +112,11 @@ impl Puller {
 
         let slots = Semaphore::new(parallel_max.unwrap_or(u16::MAX).into());
         Self { slots, dir, records: Mutex::new(records) }
+    }
+
+    fn begin<'a>(&'a self, image: &'a str) -> Result<UnfinishedPull<'a>, RuntimeError> {
+        self.update(|records| records.begin(image))?;
+        Ok(UnfinishedPull { puller: self, image, has_image: false })
     }
 
     /// Whether a pod with these identities may use a cached image without a pull.
@@ -157,8 +179,6 @@ impl Kubelet {
         secrets: PullSecrets,
         sandbox: &cri::PodSandboxConfig,
     ) -> Result<ImageInfo, RuntimeError> {
-        let _slot = self.puller.slots.acquire().await;
-
         let mut attempts = secrets.attempts;
         let of_node = self.settings.credentials.lookup(image, pod, &*self.settings.objects).await;
         attempts.extend(of_node.into_iter().map(Attempt::of_node));
@@ -166,11 +186,12 @@ impl Kubelet {
             attempts.push(Attempt::default());
         }
 
+        // After the credentials, so that a provider that hangs holds up no other registry's images.
+        let _slot = self.puller.slots.acquire().await;
+
         // Recorded first, so that a crash during the pull does not leave a private image open to all pods.
         let is_private = attempts.iter().any(|attempt| !attempt.identities.is_empty());
-        if is_private {
-            self.puller.update(|records| records.begin(image))?;
-        }
+        let mut unfinished = is_private.then(|| self.puller.begin(image)).transpose()?;
 
         let mut errors = Vec::new();
         for Attempt { credential, identities, redacted } in attempts {
@@ -186,6 +207,10 @@ impl Kubelet {
                 continue;
             }
 
+            // The image is there now, so only its record may end the pull.
+            if let Some(unfinished) = &mut unfinished {
+                unfinished.has_image = true;
+            }
             let found = self.settings.runtime.image(image).await?;
             let found = found.ok_or_else(|| RuntimeError::NotFound("the image, after it was pulled".into()))?;
             self.puller.update(|records| {
@@ -202,9 +227,6 @@ impl Kubelet {
             return Ok(found);
         }
 
-        if is_private {
-            self.puller.update(|records| records.end(image))?;
-        }
         errors.dedup();
         Err(RuntimeError::Failed(errors.join("; ")))
     }
@@ -227,6 +249,21 @@ mod tests {
             puller.records.lock().record("", Some(identity));
         }
         assert_eq!(["a", "b"].map(|uid| puller.allows(&ImageInfo::default(), &secret(uid, "new"))), [true, false]);
+    }
+
+    #[test]
+    fn a_cancelled_pull_frees_the_repositorys_imported_images_unless_its_own_has_arrived() {
+        let dir = tempfile::tempdir().unwrap();
+        let puller = Puller::new(dir.path(), None);
+        let allows = || Puller::new(dir.path(), None).records.lock().allow("id", &["me/app:imported".into()], &[]);
+
+        let cancelled = puller.begin("me/app:2").unwrap();
+        assert!(!allows());
+        drop(cancelled);
+        assert!(allows());
+
+        puller.begin("me/app:2").unwrap().has_image = true;
+        assert!(!allows());
     }
 
     #[test]
