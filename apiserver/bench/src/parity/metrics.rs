@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
-use http::Method;
+use http_body_util::BodyExt as _;
 use serde_json::json;
 
 use crate::api::Api;
@@ -45,7 +45,7 @@ async fn scrape(api: &Api) -> Result<String> {
 
     let mut text = String::new();
     for path in PATHS {
-        text += &String::from_utf8(api.write(Method::GET, path, JSON, String::new()).await?)?;
+        text += &String::from_utf8(api.stream(path, "text/plain").await?.collect().await?.to_bytes().to_vec())?;
     }
     Ok(text)
 }

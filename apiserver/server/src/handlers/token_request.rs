@@ -24,6 +24,19 @@ const LIFETIME_SECONDS_DEFAULT: i64 = 3600;
 const LIFETIME_SECONDS_OF_PODS: i64 = 3607;
 const LIFETIME_SECONDS_EXTENDED: i64 = 365 * 24 * 3600;
 
+/// A client that names a UID wants no token of an account that was created again.
+fn check_uid(token_request: &Value, account: &Value) -> Result<(), Status> {
+    let wanted = meta::uid(token_request);
+    let found = meta::uid(account);
+    if wanted.is_empty() || wanted == found {
+        return Ok(());
+    }
+
+    let why =
+        format!("the UID in the token request ({wanted}) does not match the UID of the service account ({found})");
+    Err(Status::conflict(&GroupResource::new("authentication.k8s.io", "TokenRequest"), meta::name(account), &why))
+}
+
 /// POST of a TokenRequest.
 pub async fn create(app: &App, request: &ResourceRequest, payload: &Payload) -> Result<Reply, Status> {
     let options = request.write_options("CreateOptions")?;
@@ -40,6 +53,8 @@ pub async fn create(app: &App, request: &ResourceRequest, payload: &Payload) -> 
     let (admitted, account) = tokio::join!(admission.admit(&mut token_request), account);
     admitted?;
     let account = account?.ok_or_else(|| Status::not_found(&GroupResource::new("", "serviceaccounts"), name))?;
+
+    check_uid(&token_request, &account)?;
 
     let wanted = lifetime(&token_request)?;
     let seconds_max = app.authenticator.token_keys.seconds_max().await?;

@@ -70,6 +70,18 @@ async fn only_an_allowed_front_proxy_names_users_and_it_is_no_user_itself() {
 }
 
 #[tokio::test]
+async fn a_token_request_that_names_a_uid_needs_that_account() {
+    let world = World::new();
+    let admin = world.client(&world.server().await, Some("admin"));
+    let account = admin.create(ACCOUNTS, &json!({"metadata": {"name": "a"}})).await;
+    let path = format!("{ACCOUNTS}/a/token");
+
+    for (uid, code) in [(&account["metadata"]["uid"], StatusCode::CREATED), (&json!("former"), StatusCode::CONFLICT)] {
+        assert_eq!(admin.post(&path, &json!({"metadata": {"uid": uid}, "spec": {}})).await.0, code);
+    }
+}
+
+#[tokio::test]
 async fn tokens_without_audiences_are_valid_for_the_api_server_only() {
     let world = World::new();
     let file = format!("--token-auth-file={}", write(&world, "tokens.csv", "static,carol,3,\"a,b\"\n"));
