@@ -76,7 +76,7 @@ pub fn scale_statement(gvk: &GroupVersionKind, scale: &Value, place: &[&str]) ->
 /// The Pod bound to the Binding's node (kubernetes `pkg/registry/core/pod/storage`, `setPodNodeAndMetadata`).
 ///
 /// # Errors
-/// 409 when the pod is bound, being deleted or gated; 422 when the target is no node.
+/// 409 when the pod is bound, being deleted, gated, or not the version that the Binding names; 422 when the target is no node.
 pub fn bind(pod: &Value, binding: &Value, ctx: &RequestContext) -> Result<Value, Status> {
     let resource = GroupResource::new("", "pods/binding");
     let name = meta::name(pod);
@@ -99,6 +99,11 @@ pub fn bind(pod: &Value, binding: &Value, ctx: &RequestContext) -> Result<Value,
             "Precondition failed: UID in precondition: {uid}, UID in object meta: {}",
             meta::uid(pod)
         ));
+    }
+
+    let version = meta::resource_version(binding);
+    if !version.is_empty() && version != meta::resource_version(pod) {
+        return Err(Status::modified(&resource, name));
     }
 
     if meta::deletion_timestamp(pod).is_some() {

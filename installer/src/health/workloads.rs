@@ -52,7 +52,7 @@ pub(super) async fn unattended(machine: &Machine, server: &ApiServer) -> Result<
 }
 
 async fn unschedulable(server: &ApiServer, waiting: &Waiting<'_>) -> Result<Option<Finding>> {
-    let in_namespace = |plural| Url::collection("v1", &waiting.namespace, plural).query("limit", 100);
+    let in_namespace = |plural| Url::collection("v1", waiting.namespace, plural).query("limit", 100);
     let nodes = Url::collection("v1", "", "nodes").query("limit", 100).query("labelSelector", &waiting.node_selector);
     let pods = in_namespace("pods").query("fieldSelector", "status.phase=Running");
     let (nodes, pods) = tokio::try_join!(server.get(&nodes), server.get(&pods))?;
@@ -75,7 +75,7 @@ pub(super) async fn unstarted(server: &ApiServer) -> Result<Vec<Finding>> {
     let pods = server.get(STARTING_PODS_PATH).await?;
 
     let pulls = pod_starts::failed_pulls(&pods);
-    let paths: Vec<_> = pulls.iter().take(LINES_MAX).map(|pull| Url::object("v1", "", "nodes", &pull.node)).collect();
+    let paths: Vec<_> = pulls.iter().take(LINES_MAX).map(|pull| Url::object("v1", "", "nodes", pull.node)).collect();
     let nodes = try_join_all(paths.iter().map(|path| server.get(path))).await?;
     let mut findings: Vec<_> = pulls.iter().zip(nodes).filter_map(|(pull, node)| pull.finding(&node)).collect();
 

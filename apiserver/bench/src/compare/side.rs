@@ -96,7 +96,7 @@ pub struct Side<'a> {
     pub processes: Vec<Process>,
     pub connection: Connection,
     apis: Vec<Api>,
-    kubeconfig: String,
+    pub kubeconfig: String,
     logs: PathBuf,
     _data: TempDir,
 }

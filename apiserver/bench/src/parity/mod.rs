@@ -64,6 +64,10 @@ pub async fn run(xebec: &Path, dir: &Path, flags: &Flags) -> Result<()> {
     if !seeds.is_empty() {
         result = sequences::compare([&stock, &ours], &credentials, dir, seeds, criteria).await;
     }
+
+    // Xebec counts no deprecated request of its own clients, of which this is one.
+    let kubectl = flags.kubernetes.join("kubectl").display().to_string();
+    xebec_machine::shell::run(&kubectl, &["--kubeconfig", &ours.kubeconfig, "get", "--raw", "/api/v1/endpoints"])?;
     result = result.and(metrics::compare([stock.api(0), ours.api(0)]).await);
     if !flags.manifests.is_empty() {
         result = result.and(writes::compare([stock.api(0), ours.api(0)], &flags.manifests, criteria).await);

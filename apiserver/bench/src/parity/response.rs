@@ -121,6 +121,10 @@ impl Response {
             (true, _) | (_, true) => Aspect::Verdict,
             _ if self.code.is_server_error() && !stock.code.is_server_error() => Aspect::Verdict,
             _ if stock.code != self.code => Aspect::Code,
+            // Right after a deletion, kube-apiserver may admit a patch of the object that its cache still has.
+            _ if stock.code == StatusCode::NOT_FOUND && self.warnings.is_empty() && stock.body == self.body => {
+                return None;
+            }
             _ if stock.warnings != self.warnings => return of_warnings(),
             _ if stock.causes("reason") != self.causes("reason") => Aspect::Causes,
             _ if stock.causes("message") != self.causes("message") => Aspect::Messages,

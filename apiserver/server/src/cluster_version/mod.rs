@@ -2,8 +2,9 @@
 //!
 //! A new store gets the value [first]; data without it is at 1.35. A server reads it before it serves its first
 //! object, and again with each renewal of its lease. For those few seconds masters may differ, which is safe: all releases store the
-//! same versions, and a write keeps the fields that its stored object uses. A value that this binary does not serve fails every
-//! request for an object: serving an older release would drop fields, and serving a later one would raise the cluster unasked.
+//! same versions, and a write keeps the fields that its stored object uses. A server that starts on a value which this binary
+//! does not serve fails every request for an object: serving an older release would drop fields, and serving a later one would raise the
+//! cluster unasked. One that runs already keeps its version.
 
 mod deprecated_use;
 mod first;

@@ -46,8 +46,9 @@ pub async fn change(pipeline: &Pipeline, request: &ResourceRequest, payload: &Pa
     let sent = if is_patch {
         Sent::Patch(PatchBody::read(request, &scale_gvk(), payload, &options)?)
     } else {
-        let (scale, warnings) = payload.object_of(&scale_gvk(), options.field_validation)?;
+        let (mut scale, warnings) = payload.object_of(&scale_gvk(), options.field_validation)?;
         check_name(&scale, &request.info.name)?;
+        request.served.descriptor.check_namespace(&mut scale, &request.info.namespace)?;
         Sent::Whole((scale, warnings))
     };
 

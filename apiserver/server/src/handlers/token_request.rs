@@ -44,6 +44,13 @@ pub async fn create(app: &App, request: &ResourceRequest, payload: &Payload) -> 
     let (mut token_request, warnings) = payload.object_of(&gvk, options.field_validation)?;
     let namespace = request.info.namespace.as_str();
     let name = request.info.name.as_str();
+    request.served.descriptor.check_namespace(&mut token_request, namespace)?;
+    let given = meta::name(&token_request);
+    if !given.is_empty() && given != name {
+        let path = field::Path::new("metadata").child("name");
+        let error = field::Error::invalid(&path, given, "must match the service account name if specified");
+        return Err(Status::invalid(&GroupKind::new("authentication.k8s.io", "TokenRequest"), name, &[error]));
+    }
     meta::set_name(&mut token_request, name);
 
     // Side by side, so that the account is read in one round trip with the admission revision.
@@ -77,7 +84,6 @@ pub async fn create(app: &App, request: &ResourceRequest, payload: &Payload) -> 
     };
     bind(request, &token_request, name, &mut binding).await?;
 
-    meta::set_namespace(&mut token_request, namespace);
     meta::set_uid(&mut token_request, meta::uid(&account));
     meta::metadata_mut(&mut token_request).insert("creationTimestamp".into(), Value::from(request.ctx.now_text()));
     request.recorder.warn_all(warnings);

@@ -111,6 +111,31 @@ async fn an_update_creates_a_lease_that_is_gone_unless_it_names_its_uid() {
 }
 
 #[tokio::test]
+async fn the_body_of_a_subresource_must_name_the_object_of_its_url() {
+    const NAMESPACE: &str = "/api/v1/namespaces/default";
+    let world = World::new();
+    let api = world.client(&world.server().await, Some("admin"));
+    world.with_account(&api).await;
+    let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
+    api.create(&format!("{NAMESPACE}/pods"), &pod).await;
+
+    for (path, metadata, code) in [
+        ("pods/p/binding", json!({"name": "p", "resourceVersion": "1"}), StatusCode::CONFLICT),
+        ("serviceaccounts/default/token", json!({"namespace": "other"}), StatusCode::BAD_REQUEST),
+        ("serviceaccounts/default/token", json!({"name": "other"}), StatusCode::UNPROCESSABLE_ENTITY),
+    ] {
+        let body = json!({"metadata": metadata, "target": {"name": "n"}});
+        assert_eq!(api.post(&format!("{NAMESPACE}/{path}"), &body).await.0, code, "{body}");
+    }
+
+    let scale = json!({"metadata": {"name": "r", "namespace": "other"}});
+    assert_eq!(
+        api.put(&format!("{NAMESPACE}/replicationcontrollers/r/scale"), &scale).await.0,
+        StatusCode::BAD_REQUEST
+    );
+}
+
+#[tokio::test]
 async fn who_applies_a_scale_owns_the_replicas_until_another_takes_them() {
     let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
