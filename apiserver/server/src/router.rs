@@ -175,6 +175,7 @@ impl Router {
             audit.impersonates(&target, mode.constraint());
             request.extensions_mut().insert(Impersonated { by: user.name.clone() });
             user = target;
+            until_policy_is_read(&app.bootstrapped, &user).await?;
         }
 
         if let Some(election) = nonresource::election_of(&info.path) {

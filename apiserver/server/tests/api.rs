@@ -320,6 +320,10 @@ async fn a_server_that_starts_refuses_nobody_who_has_rights() {
         let (code, answer) = scheduler.get("/api/v1/nodes").await;
         assert_eq!(code, StatusCode::OK, "{server}: {answer}");
     }
+
+    let admin = world.client(&world.starting_server().await, Some("admin"));
+    let (code, answer) = admin.as_user("system:kube-scheduler", &[]).get("/api/v1/nodes").await;
+    assert_eq!(code, StatusCode::OK, "impersonated: {answer}");
 }
 
 #[tokio::test]

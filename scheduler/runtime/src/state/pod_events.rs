@@ -62,12 +62,9 @@ impl State {
 
         let uid = pod.metadata.uid.clone().unwrap_or_default();
         let role = self.role(pod);
-        if matches!(role, PodState::Pending | PodState::Gated)
-            && inner.is_leading()
-            && !inner.assumed.contains_key(&uid)
-        {
-            inner.follow_nomination(change.old.as_deref(), pod, now);
-        }
+        let is_waiting = matches!(role, PodState::Pending | PodState::Gated) && !inner.assumed.contains_key(&uid);
+        let has_new_nomination =
+            is_waiting && inner.is_leading() && inner.follow_nomination(change.old.as_deref(), pod, now);
 
         match role {
             PodState::Assigned => {
@@ -113,7 +110,10 @@ impl State {
             }
             PodState::Pending if !inner.is_leading() || inner.assumed.contains_key(&uid) => {}
             PodState::Pending => {
-                if !inner.queue.contains(&key) || change.old.as_ref().is_none_or(|old| affects_scheduling(old, pod)) {
+                // An attempt on the nominated node binds the pod, or gives back room that it can never use.
+                let is_changed =
+                    has_new_nomination || change.old.as_ref().is_none_or(|old| affects_scheduling(old, pod));
+                if is_changed || !inner.queue.contains(&key) {
                     let event = if inner.queue.contains(&key) { "UnscheduledPodUpdate" } else { "UnscheduledPodAdd" };
                     crate::metrics::count_incoming(event, "active");
                     inner.enqueue(&key, pod);
@@ -132,13 +132,16 @@ pub(super) fn nominated_node(pod: &CachedPod) -> Option<&str> {
 
 impl Inner {
     /// Adopts what another program, such as a node autoscaler, has written. Our own writes show late, and by then the snapshot is
-    /// ahead of the old version.
-    fn follow_nomination(&mut self, old: Option<&CachedPod>, pod: &CachedPod, now: Duration) {
+    /// ahead of the old version. Returns whether it has adopted a node.
+    fn follow_nomination(&mut self, old: Option<&CachedPod>, pod: &CachedPod, now: Duration) -> bool {
         let before = old.filter(|old| old.metadata.uid == pod.metadata.uid).and_then(nominated_node);
         let held = self.snapshot.nominated_node(pod.metadata.uid.as_deref().unwrap_or_default());
-        if held == before && nominated_node(pod) != before {
-            self.nominate(pod, nominated_node(pod), now);
+        if held != before || nominated_node(pod) == before {
+            return false;
         }
+
+        self.nominate(pod, nominated_node(pod), now);
+        nominated_node(pod).is_some()
     }
 
     /// A nominated pod counts on its node, so a change of its labels or requests may help other pods.

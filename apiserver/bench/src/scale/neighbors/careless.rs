@@ -139,7 +139,10 @@ impl<'a> Tenant<'a> {
         let path = &self.collection(phase);
         let create = async |_, number| self.api.create(path, self.object(phase, number)).await;
 
-        match load::drive(LARGE_WRITERS, Length::Requests(self.flags.memory_mib.try_into()?), create).await {
+        // Several such Roles at once exceed one user's memory for requests in flight.
+        let writers = if phase == Phase::RolesUntilRefused { 1 } else { LARGE_WRITERS };
+
+        match load::drive(writers, Length::Requests(self.flags.memory_mib.try_into()?), create).await {
             Ok(_) => bail!("as many objects were accepted as a master has megabytes"),
             Err(error) if has_status(&error, StatusCode::FORBIDDEN) && error.to_string().contains("may not grow") => {
                 Ok(())
