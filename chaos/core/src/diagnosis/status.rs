@@ -1,10 +1,11 @@
-//! The text that `xebec status` prints: a table of the masters, an empty line, and one finding a line.
+//! The text that `xebec status` prints: a table of the masters, an empty line, the recovery points, and one finding a line.
 
 /// What stands in place of the findings if there are none.
 const NO_FINDING: &str = "Nothing needs attention.";
 /// The beginning of the table, and of the message that goes with a failing exit code.
 const TABLE_HEADER: &str = "MASTER";
 const ERROR_PREFIX: &str = "xebec: ";
+const RECOVERY_POINT: &str = "Recovery point: ";
 
 /// The output of one run of the command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +27,7 @@ impl Status {
         for line in after_table.filter(|line| !line.trim().is_empty() && !line.starts_with(ERROR_PREFIX)) {
             match findings.last_mut() {
                 _ if line == NO_FINDING => is_content = true,
+                _ if line.starts_with(RECOVERY_POINT) => {}
                 Some(last) if line.starts_with(char::is_whitespace) => *last = format!("{last} {}", line.trim()),
                 _ => findings.push(line.to_owned()),
             }
@@ -66,6 +68,7 @@ mod tests {
 
         assert_eq!(findings(text), ["m2 is down: start it. so n1 is too", "No backup."]);
         assert!(findings("Nothing needs attention.\n").is_empty());
+        assert!(findings("Recovery point: unknown\n\nNothing needs attention.\n").is_empty());
     }
 
     #[test]
