@@ -99,18 +99,20 @@ pub(super) async fn run(
 /// Only warnings: the node runs its pods all the same.
 async fn warn_of_blocked_ports(machine: &Machine, master: IpAddr) {
     let port = machine.config.node_arg("port").and_then(|port| port.parse().ok()).unwrap_or(KUBELET_PORT);
-    let (reaches_api, is_reached) =
-        tokio::join!(ports::is_open(master, API_PORT), node_requests::is_reached_by(machine, master, port));
+    let (reaches_api, reaches_join) = tokio::join!(ports::is_open(master, API_PORT), ports::is_open(master, JOIN_PORT));
 
     if !reaches_api {
         errln!("warning: this node cannot connect to {master} on TCP port {API_PORT}; open it on every master");
     }
-    // A master of release 0.3 takes the connection, but not the request.
-    if is_reached.is_err() && !ports::is_open(master, JOIN_PORT).await {
+    if !reaches_join {
         errln!(
             "note: this node cannot connect to {master} on TCP port {JOIN_PORT}, which `xebec upgrade --nodes` needs"
         );
-    } else if let Ok(false) = is_reached {
+        return;
+    }
+
+    // A master of release 0.3 takes the connection, but not the request.
+    if let Ok(false) = node_requests::is_reached_by(machine, master, port).await {
         errln!("warning: {master} cannot connect to this node on TCP port {port}; open it for logs, exec and webhooks");
     }
 }
