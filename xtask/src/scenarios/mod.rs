@@ -9,6 +9,7 @@ mod helm;
 mod images;
 mod ingress;
 mod kubeadm;
+mod networks;
 mod poll;
 mod stock_cluster;
 mod testbed;
@@ -42,6 +43,8 @@ pub enum Scenario {
     Ingress(Flags),
     /// Move a kubeadm cluster with running pods to three Xebec masters, and back
     Kubeadm(Flags),
+    /// Run the guestbook and NetworkPolicies behind a source-address check, a small MTU, no default route, and four firewalls
+    Networks(networks::Flags),
     /// Run the commands of docs/tutorial.md, and compare their output with the page
     Tutorial(Flags),
     /// Delete a namespace with a database, a CRD, a Helm release and an application of Argo CD, and undo each
@@ -77,6 +80,7 @@ impl Scenario {
             Self::Ecosystem(flags) => ecosystem::run(flags),
             Self::Ingress(flags) => Testbed::run("ingress", flags, &images::applications()?, ingress::run),
             Self::Kubeadm(flags) => Testbed::run("kubeadm", flags, &images::kubernetes()?, kubeadm::run),
+            Self::Networks(flags) => networks::run(flags),
             Self::Tutorial(flags) => Testbed::run("tutorial", flags, &images::applications()?, tutorial::run),
             Self::Undo(flags) => undo::run(flags),
             Self::Upgrade { previous, faults, flags } => {
