@@ -12,6 +12,8 @@ use crate::{pod, resources};
 pub(super) const PAGE_BYTES: i64 = 4096;
 /// As `memory.high`: no throttling.
 const UNTHROTTLED: i64 = i64::MAX;
+/// The properties for `memory.min`, `memory.low` and `memory.high`.
+pub(super) const SYSTEMD_NAMES: [&str; 3] = ["MemoryMin", "MemoryLow", "MemoryHigh"];
 
 /// The two parts of memory QoS. The default has neither.
 #[derive(Clone, Copy, Debug, Default)]
@@ -154,21 +156,28 @@ impl MemoryControls {
 
     /// The interface files and their values.
     pub fn files(self) -> Vec<(&'static str, String)> {
-        self.named(["memory.min", "memory.low", "memory.high"], "max")
+        let settings = self.named(["memory.min", "memory.low", "memory.high"]).into_iter();
+        settings
+            .map(|(file, bytes)| (file, bytes.map_or_else(|| "max".to_owned(), |bytes| bytes.to_string())))
+            .collect()
     }
 
     pub(super) fn systemd_properties(self) -> Vec<String> {
-        let properties = self.named(["MemoryMin", "MemoryLow", "MemoryHigh"], "infinity");
-        properties.into_iter().map(|(name, value)| format!("{name}={value}")).collect()
+        let property = |(name, bytes)| match bytes {
+            Some(bytes) => format!("{name}={bytes}"),
+            None => format!("{name}=infinity"),
+        };
+        self.named(SYSTEMD_NAMES).into_iter().map(property).collect()
     }
 
-    fn named(self, [min, low, high]: [&'static str; 3], unthrottled: &str) -> Vec<(&'static str, String)> {
+    /// The settings in bytes, under these names. `None` is no limit.
+    pub(super) fn named(self, [min, low, high]: [&'static str; 3]) -> Vec<(&'static str, Option<i64>)> {
         let mut settings = Vec::new();
         if let Some(Protection { min_bytes, low_bytes }) = self.protection {
-            settings.extend([(min, min_bytes.to_string()), (low, low_bytes.to_string())]);
+            settings.extend([(min, Some(min_bytes)), (low, Some(low_bytes))]);
         }
         if let Some(bytes) = self.high_bytes {
-            settings.push((high, if bytes == UNTHROTTLED { unthrottled.to_owned() } else { bytes.to_string() }));
+            settings.push((high, (bytes != UNTHROTTLED).then_some(bytes)));
         }
         settings
     }

@@ -1,7 +1,7 @@
 //! Creates, limits and removes the cgroups of pods, on cgroup v1 and v2, directly or through systemd.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     fs, io,
     path::{Path, PathBuf},
 };
@@ -16,7 +16,7 @@ use xebec_node_core::{
     pod,
 };
 
-use crate::{process, stats::host::number};
+use crate::{slices::Slices, stats::host::number};
 
 /// How a node's cgroups are managed.
 #[derive(Clone, Debug)]
@@ -31,7 +31,7 @@ pub struct CgroupOptions {
     pub all_pods: Limits,
     /// The limit of processes in one pod.
     pub pod_pids: Option<i64>,
-    /// The `systemctl` program.
+    /// The `systemctl` program. Under that plain name, it runs only on a machine without a system bus.
     pub systemctl: PathBuf,
 }
 
@@ -49,12 +49,15 @@ pub(crate) struct Cgroups {
     pub(crate) driver: Driver,
     version: Version,
     root: Name,
+    slices: Slices,
     /// What has been written, so that nothing is written twice.
     applied: Mutex<HashMap<Name, Config>>,
     /// CPU shares of the Burstable pods by UID; their sum is the weight of the class.
     burstable: parking_lot::Mutex<HashMap<String, i64>>,
     /// Protected memory by pod UID, which the cgroups above a pod must have too.
     protected: parking_lot::Mutex<HashMap<String, Protection>>,
+    /// The UIDs of the pods whose cgroup could not be removed.
+    unremoved: parking_lot::Mutex<BTreeSet<String>>,
 }
 
 /// Each runtime and driver names a container's cgroup differently, but always with its ID. So does CRI-O its monitor's.
@@ -72,6 +75,7 @@ impl Cgroups {
 
         tracing::info!(?driver, ?version, root = root.path(driver), "cgroup driver selected");
         Self {
+            slices: Slices { systemctl: options.systemctl.clone(), version },
             options,
             policy,
             driver,
@@ -80,6 +84,7 @@ impl Cgroups {
             applied: Mutex::default(),
             burstable: Default::default(),
             protected: Default::default(),
+            unremoved: Default::default(),
         }
     }
 
@@ -176,15 +181,8 @@ impl Cgroups {
         let written = Config { memory: memory.or(leftovers), ..config };
         match self.driver {
             Driver::Cgroupfs => self.write(&name, written)?,
-            Driver::Systemd => {
-                let slice = name.slice();
-                let properties = written.systemd_properties(self.version);
-                let command = ["set-property", "--runtime", slice.as_str()].into_iter();
-                self.systemctl(command.chain(properties.iter().map(String::as_str))).await?;
-                if !applied.contains_key(&name) {
-                    self.systemctl(["start", slice.as_str()]).await?;
-                }
-            }
+            Driver::Systemd if applied.contains_key(&name) => self.slices.update(&name.slice(), written).await?,
+            Driver::Systemd => self.slices.start(&name.slice(), written).await?,
         }
 
         applied.insert(name, config);
@@ -208,11 +206,6 @@ impl Cgroups {
 
     fn leftovers_in(&self, dir: &Path) -> MemoryControls {
         self.policy.memory_qos.leftovers(|file| fs::read_to_string(dir.join(file)).ok())
-    }
-
-    async fn systemctl(&self, arguments: impl IntoIterator<Item = &str>) -> io::Result<()> {
-        let mut command = tokio::process::Command::new(&self.options.systemctl);
-        process::output(command.args(arguments), &[], process::TIMEOUT).await.map(drop)
     }
 
     pub(crate) fn hierarchy(&self, controller: &str) -> PathBuf {
@@ -276,9 +269,25 @@ impl Cgroups {
         Ok(())
     }
 
-    /// Removes a pod's cgroup. Every class is tried, because an orphaned pod's is not known.
+    /// Removes a pod's cgroup. After a failure, the pod is among the [unremoved](Self::unremoved).
     pub(crate) async fn remove(&self, uid: &str) -> io::Result<()> {
         let _timer = crate::metrics::CGROUP_MANAGER.start(&[("operation_type", "destroy")]);
+        let removed = self.remove_from_all_classes(uid).await;
+        if removed.is_ok() {
+            self.unremoved.lock().remove(uid);
+        } else {
+            self.unremoved.lock().insert(uid.to_owned());
+        }
+        removed
+    }
+
+    /// The UIDs of the pods whose cgroup is left.
+    pub(crate) fn unremoved(&self) -> Vec<String> {
+        self.unremoved.lock().iter().cloned().collect()
+    }
+
+    /// An orphaned pod's class is not known.
+    async fn remove_from_all_classes(&self, uid: &str) -> io::Result<()> {
         // The runtime also creates the cgroup in the v1 hierarchies that the agent does not write to.
         let hierarchies = match self.version {
             Version::V1 => fs::read_dir(&self.options.mount)?.flatten().map(|entry| entry.path()).collect(),
@@ -289,9 +298,7 @@ impl Cgroups {
             let dirs: Vec<PathBuf> = hierarchies.iter().map(|hierarchy| self.dir(hierarchy, &name)).collect();
             let was_applied = self.applied.lock().await.remove(&name).is_some();
             if self.driver == Driver::Systemd && (was_applied || dirs.iter().any(|dir| dir.exists())) {
-                let slice = name.slice();
-                self.systemctl(["stop", slice.as_str()]).await?;
-                self.systemctl(["revert", "--no-reload", slice.as_str()]).await?;
+                self.slices.stop(&name.slice()).await?;
             }
             dirs.iter().filter(|dir| dir.exists()).try_for_each(fs::remove_dir)?;
         }
@@ -311,6 +318,7 @@ mod tests {
     use xebec_node_core::cgroup::CpuPeriod;
 
     use super::*;
+    use crate::process;
 
     fn cgroups(dir: &Path, driver: Driver) -> Cgroups {
         fs::write(dir.join("cgroup.controllers"), "cpu memory pids hugetlb").unwrap();
@@ -358,7 +366,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn with_systemd_a_slice_is_configured_once_and_stopped_with_its_pod() {
+    async fn without_a_system_bus_a_slice_is_configured_once_and_stopped_with_its_pod() {
         let dir = tempfile::tempdir().unwrap();
         let cgroups = cgroups(dir.path(), Driver::Systemd);
         cgroups.apply(burstable("a-b")).await.unwrap();
@@ -371,11 +379,25 @@ mod tests {
             [
                 "set-property --runtime POD CPUWeight=39 CPUQuota= MemoryMax=infinity TasksMax=9",
                 "start POD",
-                "stop POD",
-                "revert --no-reload POD"
+                "stop POD"
             ]
         );
         assert!(log.starts_with("set-property --runtime kubepods.slice CPUWeight=79 CPUQuota= MemoryMax=1073741824"));
+    }
+
+    #[tokio::test]
+    async fn a_cgroup_is_remembered_until_its_removal_succeeds() {
+        let dir = tempfile::tempdir().unwrap();
+        let cgroups = cgroups(dir.path(), Driver::Cgroupfs);
+        let container = dir.path().join("n/besteffort/poda/container");
+        fs::create_dir_all(&container).unwrap();
+
+        cgroups.remove("a").await.unwrap_err();
+        assert_eq!(cgroups.unremoved(), ["a"]);
+
+        fs::remove_dir(container).unwrap();
+        cgroups.remove("a").await.unwrap();
+        assert!(cgroups.unremoved().is_empty() && !dir.path().join("n/besteffort/poda").exists());
     }
 
     #[tokio::test]

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 
 use super::{Limits, Version};
 use crate::{
-    memory_qos::{MemoryControls, MemoryQos},
+    memory_qos::{MemoryControls, MemoryQos, SYSTEMD_NAMES},
     resources::{self, CPU_PERIOD_MICROS, Cgroup},
 };
 
@@ -123,11 +123,9 @@ impl Config {
             Version::V2 => (format!("CPUWeight={}", self.cpu_weight()), "MemoryMax"),
         };
 
-        // systemd stores whole percents; rounding up keeps the pod's quota above its containers'.
-        let percent = |quota: i64| format!("{}%", (quota.saturating_mul(100) - 1) / period + 1);
         let mut properties = vec![
             weight,
-            format!("CPUQuota={}", limits.cpu_quota_micros.map(percent).unwrap_or_default()),
+            format!("CPUQuota={}", self.cpu_percent().map(|percent| format!("{percent}%")).unwrap_or_default()),
             format!("{memory}={}", or(limits.memory_bytes, "infinity")),
             format!("TasksMax={}", or(limits.pids, "infinity")),
         ];
@@ -138,6 +136,35 @@ impl Config {
         }
         properties.extend(self.memory.systemd_properties());
         properties
+    }
+
+    /// Those properties as D-Bus takes them (org.freedesktop.systemd1(5)), where the largest number is no limit.
+    pub fn dbus_properties(self, version: Version) -> Vec<(&'static str, u64)> {
+        let limits = self.limits;
+        let (weight, memory) = match version {
+            Version::V1 => (("CPUShares", Some(limits.cpu_shares)), "MemoryLimit"),
+            Version::V2 => (("CPUWeight", Some(self.cpu_weight())), "MemoryMax"),
+        };
+
+        let micros_per_second = self.cpu_percent().map(|percent| percent.saturating_mul(10_000));
+        let mut properties = vec![
+            weight,
+            ("CPUQuotaPerSecUSec", micros_per_second),
+            (memory, limits.memory_bytes),
+            ("TasksMax", limits.pids),
+        ];
+        if self.cpu_period != CpuPeriod::default() {
+            properties.push(("CPUQuotaPeriodUSec", Some(self.cpu_period.micros())));
+        }
+        properties.extend(self.memory.named(SYSTEMD_NAMES));
+
+        properties.into_iter().map(|(name, value)| (name, value.map_or(u64::MAX, i64::unsigned_abs))).collect()
+    }
+
+    /// systemd stores whole percents; rounding up keeps the pod's quota above its containers'.
+    fn cpu_percent(self) -> Option<i64> {
+        let quota = self.limits.cpu_quota_micros?;
+        Some((quota.saturating_mul(100) - 1) / self.cpu_period.micros() + 1)
     }
 }
 
@@ -169,6 +196,10 @@ mod tests {
         assert_eq!(
             config.systemd_properties(Version::V2),
             ["CPUWeight=39", "CPUQuota=11%", "MemoryMax=infinity", "TasksMax=7"]
+        );
+        assert_eq!(
+            config.dbus_properties(Version::V2),
+            [("CPUWeight", 39), ("CPUQuotaPerSecUSec", 110_000), ("MemoryMax", u64::MAX), ("TasksMax", 7)]
         );
     }
 

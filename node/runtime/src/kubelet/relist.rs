@@ -65,7 +65,8 @@ pub(super) async fn run(kubelet: Arc<Kubelet>, known: impl Fn(&str) -> Option<bo
         if Instant::now() >= sweep_due {
             sweep_due = Instant::now() + SWEEP_PERIOD;
             let with_claims = kubelet.settings.dynamic_resources.iter().flat_map(|resources| resources.users());
-            let with_state = kubelet.pods_on_disk().into_iter().chain(with_claims);
+            let with_cgroups = kubelet.cgroups().into_iter().flat_map(|cgroups| cgroups.unremoved());
+            let with_state = kubelet.pods_on_disk().into_iter().chain(with_claims).chain(with_cgroups);
             for uid in with_state.filter(|uid| !kubelet.has_worker(uid) && known(uid) == Some(false)) {
                 kubelet.adopt_uid(uid);
             }
