@@ -20,9 +20,10 @@ use crate::{
 };
 
 /// Each step's name and its arguments to xtask; the short ones first. `PREVIOUS`, `THIS` and `OUT` stand for paths.
-const STEPS: [(&str, &str); 43] = [
+const STEPS: [(&str, &str); 45] = [
     ("tutorial", "tutorial"),
     ("ingress", "ingress"),
+    ("networks", "networks"),
     ("upgrade", "upgrade --previous PREVIOUS"),
     ("upgrade-files", "upgrade-files --previous PREVIOUS --differing"),
     ("kubeadm", "kubeadm"),
@@ -57,6 +58,7 @@ const STEPS: [(&str, &str); 43] = [
     ("diagnosis", "chaos --installed --diagnosis --out OUT"),
     ("settings", "chaos --installed --settings --out OUT"),
     ("years", "years --out OUT"),
+    ("vm", "vm --suite trixie --only resources,unattended,conformance --specs-time 10"),
     ("conformance", "conformance --procs 12 --out OUT"),
     ("pod-security", "conformance --set pod-security --out OUT"),
     ("dra", "conformance --set dra --out OUT"),

@@ -40,7 +40,8 @@ pub const BRIDGE: &str = "br0";
 const NAMESPACE_PREFIX: &str = "xebec-installed-";
 /// The number of the host of a hollow node, after the masters'.
 const NODE: u8 = 11;
-const CLONE: u8 = 12;
+/// Its address lies beyond those of the nodes, which begin at 21.
+const CLONE: u8 = 30;
 const KILL_MAX: Duration = Duration::from_secs(60);
 
 pub struct Host {
@@ -258,11 +259,12 @@ impl Host {
         Ok(spare)
     }
 
-    /// Removes a spare machine with its log, at once: the next one has its address.
+    /// Removes a spare machine with its program and its log, at once: the next one has its address.
     pub fn discard(self) -> Result<()> {
         self.kill()?;
         ip(&format!("link delete {}", self.name))?;
         ip(&format!("neighbor flush to {}", self.address))?;
+        fs::remove_file(self.program())?;
         Ok(fs::remove_file(self.log())?)
     }
 

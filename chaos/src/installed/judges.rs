@@ -46,6 +46,9 @@ pub struct JudgeFlags {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=100))]
     #[arg(group = "judges", conflicts_with_all = ["faults", "seed", "time", "harm_time"])]
     years: Option<u16>,
+    /// With --years: stop only after each renewal and end, which halves the stops.
+    #[arg(long, requires = "years")]
+    only_after: bool,
     /// With --installed: add nodes with containers, and switch all machines off for so many days. Afterwards the cluster must work.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=3000))]
     #[arg(group = "judges", conflicts_with_all = ["faults", "seed", "time", "harm_time"])]
@@ -122,7 +125,8 @@ impl Judge {
                 Testbed::run(cluster, program, folder, |testbed| settings::run(testbed, &chosen, harm_time, seed))
             }
             Self::Years(count) => {
-                Testbed::run(cluster, program, folder, |testbed| years::live_through(testbed, count, folder))
+                let deadlines = years::Deadlines::new(flags.judges.only_after);
+                Testbed::run(cluster, program, folder, |testbed| years::live_through(testbed, count, deadlines, folder))
             }
             Self::DaysOff(days) => {
                 Testbed::run(cluster, program, folder, |testbed| years::switch_off_for(testbed, days, folder))

@@ -48,6 +48,12 @@ fn the_virtual_ip_leaves_a_master_that_loses_large_packets_or_hangs() -> Result<
     passes(&["--matrix", "--faults=mtu,hung-supervisor", "--victim=follower"])
 }
 
+/// The short form of `cargo xtask years`.
+#[test]
+fn a_cluster_outlives_its_first_certificates() -> Result<()> {
+    passes(&["--years=1", "--only-after"])
+}
+
 /// Requires that `xebec chaos --installed` passes with these arguments.
 fn passes(arguments: &[&str]) -> Result<()> {
     let binary = env::var("XEBEC_BINARY").context("XEBEC_BINARY is not set: run `cargo xtask test`")?;

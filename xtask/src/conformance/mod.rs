@@ -2,6 +2,7 @@
 
 pub mod cluster;
 pub mod csi_driver;
+pub mod ginkgo;
 pub mod images;
 pub mod oci;
 pub mod operator;
@@ -24,14 +25,8 @@ use xebec_machine::preflight;
 use crate::build::{self, Need, Profile};
 use cluster::{IsolatedCluster, KUBECONFIG};
 use csi_driver::Volumes;
+use ginkgo::Ginkgo;
 use sets::{Selection, Set};
-use tally::Tally;
-
-/// The registries that the specs know by name (`test/utils/image/manifest.go`); all are redirected to ours.
-const REGISTRIES: [&str; 8] =
-    ["promoterE2e", "buildImage", "gcEtcd", "gc", "sigStorage", "private", "dockerLibrary", "cloudProviderGcp"];
-/// Ginkgo's machine-readable report, in the output directory.
-const REPORT: &str = "report.json";
 
 /// Flags of `cargo xtask conformance`.
 #[derive(Args)]
@@ -164,44 +159,22 @@ fn run_pod_security(flags: &Flags, dir: &Path, out: &Path) -> Result<()> {
 }
 
 fn run_specs(flags: &Flags, selection: &Selection, dir: &Path, kubectl: &Path, out: &Path) -> Result<()> {
-    let registries = out.join("registries.yaml");
-    let report = out.join(REPORT);
-    let log_path = out.join("suite.log");
+    let ginkgo = Ginkgo {
+        suite: dir,
+        kubeconfig: Path::new(KUBECONFIG),
+        kubectl,
+        registry: &format!("localhost:{}", registry::PORT),
+        nodes: flags.set.nodes(),
+        procs: flags.procs.unwrap_or(flags.set.procs()),
+        timeout: &flags.timeout,
+        arguments: [filters(flags, selection), flags.ginkgo.clone()].concat(),
+        driver: selection.driver.map(|driver| build::root().join(suite::MODULE).join(driver)),
+        out,
+    };
 
-    let mut list: String =
-        REGISTRIES.iter().map(|name| format!("{name}Registry: localhost:{}\n", registry::PORT)).collect();
-    // A spec expects pulls from this one to fail; nothing listens on the port.
-    list += &format!("invalidRegistry: localhost:{}/invalid\n", registry::PORT + 1);
-    fs::write(&registries, list)?;
-
-    // An earlier run's report must not pass for this one's.
-    if report.exists() {
-        fs::remove_file(&report)?;
-    }
-    let log = File::create(&log_path).with_context(|| format!("failed to write {}", log_path.display()))?;
-
-    let mut ginkgo = IsolatedCluster::command(&dir.join("ginkgo"));
-    ginkgo.current_dir(out).env("KUBE_TEST_REPO_LIST", &registries).stdout(log.try_clone()?).stderr(log);
-    let procs = flags.procs.unwrap_or(flags.set.procs());
-    ginkgo.args(["--no-color", "--procs", &procs.to_string(), "--timeout", &flags.timeout]);
-    ginkgo.args(["--json-report", REPORT, "--output-dir"]).arg(out);
-    ginkgo.args(filters(flags, selection)).args(&flags.ginkgo).arg(dir.join("suite.test"));
-    ginkgo.args(["--", "--test.run=TestSpecs", "--kubeconfig", KUBECONFIG, "--provider", "skeleton"]);
-    ginkgo.arg("--kubectl-path").arg(kubectl);
-    // Otherwise only the first of the parallel processes counts them, and specs in the others skip themselves.
-    ginkgo.arg(format!("--num-nodes={}", flags.set.nodes()));
-    if let Some(driver) = selection.driver {
-        ginkgo.arg("--storage.testdriver").arg(build::root().join(suite::MODULE).join(driver));
-    }
-
-    eprintln!("running the specs; their output goes to {}", log_path.display());
-    let status = ginkgo.status().context("failed to run ginkgo")?;
-
-    let text = fs::read(&report).with_context(|| format!("ginkgo wrote no report; see {}", log_path.display()))?;
-    let report = serde_json::from_slice(&text).context("failed to parse ginkgo's report")?;
-    let tally = Tally::of(&report, selection.inapplicable);
+    let (tally, status) = ginkgo.run(selection.inapplicable)?;
     print!("{tally}");
-    ensure!(tally.all_passed() && status.success(), "the run did not pass; see {}", log_path.display());
+    ensure!(tally.all_passed() && status.success(), "the run did not pass; see {}", ginkgo.log().display());
     Ok(())
 }
 

@@ -6,6 +6,8 @@ use serde_json::Value;
 
 /// Characters of a failure message that are printed.
 const MESSAGE_CHARS_MAX: usize = 300;
+/// The failure of a spec that was running when the time of the whole run ended.
+const OUT_OF_TIME: &str = "A suite timeout occurred";
 
 #[derive(Debug, Default)]
 pub struct Tally {
@@ -37,6 +39,11 @@ impl Tally {
         self.selected > 0 && self.passed() == self.selected && self.failures.is_empty()
     }
 
+    /// For a run that may end before its specs do.
+    pub fn all_that_ran_passed(&self) -> bool {
+        self.passed() > 0 && self.failures.is_empty()
+    }
+
     fn add(&mut self, spec: &Value, inapplicable: &[&str]) {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let state = text(&spec["State"]);
@@ -45,6 +52,9 @@ impl Tally {
 
         // Specs that the filters left out are reported as skipped too, but without a reason.
         if state == "pending" || (state == "skipped" && message.is_empty()) {
+            return;
+        }
+        if node_type == "It" && message == OUT_OF_TIME {
             return;
         }
         if state == "skipped" && inapplicable.iter().any(|reason| message.contains(reason)) {
@@ -133,6 +143,16 @@ mod tests {
         assert!(beside_a_pass("skipped").to_string().starts_with("   1 do not apply: has no snapshots\n"));
         assert!(!beside_a_pass("failed").all_passed());
         assert!(!tally(1, &[spec("a", "skipped", "has no snapshots")]).all_passed(), "nothing ran");
+    }
+
+    #[test]
+    fn a_spec_that_the_end_of_the_run_cuts_short_has_not_run() {
+        let cut_short = tally(3, &[spec("a", "passed", ""), spec("b", "timedout", OUT_OF_TIME)]);
+        assert!(cut_short.to_string().ends_with("1 of 3 passed, 0 failed, 2 not run\n"));
+        assert!(cut_short.all_that_ran_passed() && !cut_short.all_passed());
+
+        let too_slow = tally(3, &[spec("a", "passed", ""), spec("b", "timedout", "A spec timeout occurred")]);
+        assert!(!too_slow.all_that_ran_passed());
     }
 
     #[test]

@@ -9,23 +9,28 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use xebec_machine::shell;
 
-use super::{GUEST_ADDRESS, HOST_ADDRESS, REGISTRY, guest::SHELL_PORT};
+use super::{
+    REGISTRY,
+    guest::SHELL_PORT,
+    machine::{Containerd, Machine},
+};
 
 const PACKAGES: &str = "linux-image-cloud-amd64,systemd-sysv,systemd-resolved,udev,dbus,procps,\
-    containerd,runc,containernetworking-plugins,nftables,iproute2,conntrack,iptables";
+    containerd,runc,containernetworking-plugins,nftables,iproute2,conntrack,iptables,busybox-static";
 const PACKAGED_CONFIG: &str =
     r#"dpkg --fsys-tarfile "$0"/var/cache/apt/archives/containerd_*.deb | tar -xO ./etc/containerd/config.toml"#;
-const DISK_SIZE: &str = "6G";
+const DISK_SIZE: &str = "10G";
 
 /// Returns the root file system of `suite`, which is installed once.
 pub fn ensure_root(dir: &Path, suite: &str) -> Result<PathBuf> {
     let root = dir.join("root");
     let staged = dir.join("root.new");
-    if root.exists() {
+    let packages = dir.join("packages");
+    if root.exists() && fs::read_to_string(&packages).is_ok_and(|installed| installed == PACKAGES) {
         return Ok(root);
     }
-    if staged.exists() {
-        fs::remove_dir_all(&staged)?;
+    for outdated in [&root, &staged].into_iter().filter(|path| path.exists()) {
+        fs::remove_dir_all(outdated)?;
     }
     fs::create_dir_all(dir)?;
 
@@ -39,6 +44,7 @@ pub fn ensure_root(dir: &Path, suite: &str) -> Result<PathBuf> {
     ensure!(debootstrap.status()?.success(), "debootstrap failed; see {}", log.display());
 
     fs::rename(&staged, &root)?;
+    fs::write(packages, PACKAGES)?;
     Ok(root)
 }
 
@@ -48,20 +54,9 @@ pub fn install(root: &Path, package: &Path, kubectl: &Path) -> Result<()> {
     Ok(fs::copy(kubectl, root.join("usr/local/bin/kubectl")).map(drop)?)
 }
 
-/// How containerd is configured, apart from the registry.
-#[derive(Clone, Copy)]
-pub enum Containerd {
-    /// With systemd's cgroup driver, and Debian's directory of CNI plugins.
-    Recommended,
-    /// With cgroupfs, and `/opt/cni/bin`, where Debian installs nothing.
-    UpstreamDefaults,
-    /// With the file of Debian's package, which names no registry.
-    Untouched,
-}
-
 /// Writes the configuration into `root`, and returns a disk image of it.
-pub fn write_image(dir: &Path, root: &Path, runtime: Containerd) -> Result<PathBuf> {
-    for (path, content) in configuration(containerd(root, runtime)?) {
+pub fn write_image(dir: &Path, root: &Path, machine: Machine) -> Result<PathBuf> {
+    for (path, content) in configuration(machine, containerd(root, machine.containerd)?) {
         let path = root.join(path);
         fs::create_dir_all(path.parent().context("a file has no directory")?)?;
         fs::write(&path, content).with_context(|| format!("failed to write {}", path.display()))?;
@@ -75,7 +70,7 @@ pub fn write_image(dir: &Path, root: &Path, runtime: Containerd) -> Result<PathB
     Ok(image)
 }
 
-fn configuration(containerd: String) -> [(String, String); 8] {
+fn configuration(Machine { address, gateway, .. }: Machine, containerd: String) -> [(String, String); 8] {
     let file = |path: &str, content: String| (path.to_owned(), content);
     [
         file("etc/hostname", "vm\n".into()),
@@ -83,16 +78,18 @@ fn configuration(containerd: String) -> [(String, String); 8] {
         file("etc/fstab", "/dev/vda / ext4 defaults 0 0\n".into()),
         file(
             "etc/systemd/network/host.network",
-            format!(
-                "[Match]\nName=en* eth*\n[Network]\nAddress={GUEST_ADDRESS}/24\nGateway={HOST_ADDRESS}\nDNS={HOST_ADDRESS}\n"
-            ),
+            format!("[Match]\nName=en* eth*\n[Network]\nAddress={address}/24\nGateway={gateway}\nDNS={gateway}\n"),
         ),
         // A root shell for the checks. The machine's network is the cluster's namespace, which nothing else can reach.
         file(
             "etc/systemd/system/shell.socket",
             format!("[Socket]\nListenStream={SHELL_PORT}\nAccept=yes\n[Install]\nWantedBy=multi-user.target\n"),
         ),
-        file("etc/systemd/system/shell@.service", "[Service]\nExecStart=-/bin/sh\nStandardInput=socket\n".into()),
+        // What a command leaves running outlives the connection, as with SSH.
+        file(
+            "etc/systemd/system/shell@.service",
+            "[Service]\nExecStart=-/bin/sh\nStandardInput=socket\nKillMode=process\n".into(),
+        ),
         file("etc/containerd/config.toml", containerd),
         file(&format!("etc/containerd/certs.d/{REGISTRY}/hosts.toml"), format!("[host.\"http://{REGISTRY}\"]\n")),
     ]
@@ -108,7 +105,7 @@ fn containerd(root: &Path, runtime: Containerd) -> Result<String> {
     Ok(format!(
         r#"version = 2
 [plugins."io.containerd.grpc.v1.cri"]
-  sandbox_image = "{REGISTRY}/pause:1"
+  sandbox_image = "{REGISTRY}/pause:3.10.1"
   [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
     runtime_type = "io.containerd.runc.v2"
     [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]

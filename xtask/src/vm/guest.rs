@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 
-use super::{GUEST_ADDRESS, HOST_ADDRESS};
+use super::machine::Machine;
 use crate::{
     conformance::cluster::{Background, IsolatedCluster},
     wait,
@@ -26,12 +26,15 @@ const SUCCESS: &str = "script succeeded";
 
 /// The machine; it is powered off when this is dropped.
 pub struct Guest {
+    address: &'static str,
     _processes: [Background; 2],
 }
 
 impl Guest {
     /// Boots the disk `image` with the kernel in `root`, and returns when its shell responds. Logs go to `dir`.
-    pub fn boot(dir: &Path, root: &Path, image: &Path, accel: &str) -> Result<Self> {
+    pub fn boot(dir: &Path, root: &Path, image: &Path, machine: Machine, accel: &str) -> Result<Self> {
+        let Machine { address, gateway, .. } = machine;
+
         // An earlier boot's device is used again.
         if IsolatedCluster::output(Path::new("ip"), &["link", "show", TAP], "").is_err() {
             let links = format!("tuntap add {TAP} mode tap\nlink set {TAP} master xebec-br0 up\n");
@@ -40,7 +43,7 @@ impl Guest {
 
         let mut dns = IsolatedCluster::command(Path::new("dnsmasq"));
         dns.args(["--no-daemon", "--no-resolv", "--no-hosts", "--conf-file=/dev/null", "--bind-interfaces"]);
-        dns.args([format!("--listen-address={HOST_ADDRESS}"), format!("--address=/example.test/{HOST_ADDRESS}")]);
+        dns.args([format!("--listen-address={gateway}"), format!("--address=/example.test/{gateway}")]);
         dns.arg("--local=/example.test/");
         let dns = Background(dns.stderr(File::create(dir.join("dnsmasq.log"))?).spawn()?);
 
@@ -48,13 +51,13 @@ impl Guest {
         let mut qemu = IsolatedCluster::command(Path::new("qemu-system-x86_64"));
         // Wide vector instructions and five-level paging are slow to emulate.
         let cpu = if accel == "tcg" { "Westmere" } else { "max" };
-        qemu.args(["-accel", accel, "-cpu", cpu, "-smp", "2", "-m", "2048", "-nodefaults", "-display", "none"]);
+        qemu.args(["-accel", accel, "-cpu", cpu, "-nodefaults", "-display", "none"]).args(machine.hardware());
         qemu.arg("-kernel").arg(boot_file(root, "vmlinuz-")?).arg("-initrd").arg(boot_file(root, "initrd.img-")?);
         qemu.args(["-append", KERNEL_ARGUMENTS, "-device", "virtio-rng-pci"]);
         qemu.args(["-drive", &format!("file={},format=raw,if=virtio,cache=unsafe", image.display())]);
         qemu.args(["-nic", &format!("tap,ifname={TAP},script=no,downscript=no,model=virtio-net-pci")]);
         qemu.args(["-serial", &format!("file:{}", console.display())]);
-        let guest = Self { _processes: [Background(qemu.spawn().context("failed to start QEMU")?), dns] };
+        let guest = Self { address, _processes: [Background(qemu.spawn().context("failed to start QEMU")?), dns] };
 
         let booted = format!("the machine has booted (see {})", console.display());
         wait::until(&booted, BOOT_MAX, || {
@@ -66,7 +69,7 @@ impl Guest {
     /// Runs a shell script as root, and returns its output and errors.
     pub fn run(&self, script: &str) -> Result<String> {
         let input = format!("set -e\n{script}\necho {SUCCESS}\n");
-        let output = IsolatedCluster::output(Path::new("nc.openbsd"), &["-N", GUEST_ADDRESS, SHELL_PORT], &input)?;
+        let output = IsolatedCluster::output(Path::new("nc.openbsd"), &["-N", self.address, SHELL_PORT], &input)?;
         match output.trim_end().strip_suffix(SUCCESS) {
             Some(output) => Ok(output.trim().to_owned()),
             None => bail!("a script failed in the machine: {output}"),

@@ -57,9 +57,7 @@ fn joins(master: &Master, guest: &Guest) -> Result<()> {
     guest.run(remedy)?;
     println!("`xebec join` rejected the firewall, and printed: {}", remedy.trim());
 
-    println!("{}", guest.run(&join)?);
-    println!("joined: {}", master.field("node/vm", ".status.nodeInfo['containerRuntimeVersion','kernelVersion']")?);
-    Ok(())
+    master.join(guest)
 }
 
 fn pods_reach_each_other(master: &Master) -> Result<()> {

@@ -9,7 +9,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
-use super::{HOST_ADDRESS, REGISTRY, REGISTRY_AUTH};
+use super::{Guest, HOST_ADDRESS, REGISTRY, REGISTRY_AUTH};
 use crate::{conformance::cluster::IsolatedCluster, wait};
 
 /// Time for any one step; emulation on a busy machine is slow.
@@ -57,8 +57,23 @@ impl Master {
         Ok(printed.lines().find(|line| line.contains("xebec join")).context("no join command was printed")?.to_owned())
     }
 
+    /// Makes the machine a node.
+    pub fn join(&self, guest: &Guest) -> Result<()> {
+        println!("{}", guest.run(&(self.join_command()? + " 2>&1"))?);
+        println!("joined: {}", self.field("node/vm", ".status.nodeInfo['containerRuntimeVersion','kernelVersion']")?);
+        Ok(())
+    }
+
+    pub fn kubeconfig(&self) -> PathBuf {
+        self.dir.join("admin.kubeconfig")
+    }
+
+    pub fn kubectl_program(&self) -> &Path {
+        &self.kubectl
+    }
+
     pub fn kubectl(&self, args: &[&str], input: &str) -> Result<String> {
-        let kubeconfig = format!("--kubeconfig={}/admin.kubeconfig", self.dir.display());
+        let kubeconfig = format!("--kubeconfig={}", self.kubeconfig().display());
         IsolatedCluster::output(&self.kubectl, &[&[kubeconfig.as_str()], args].concat(), input)
     }
 

@@ -7,10 +7,18 @@ mod features;
 mod guest;
 mod installation;
 mod join;
+mod machine;
 mod master;
+mod quick_start;
+mod resources;
+mod specs;
 mod unattended;
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
@@ -19,11 +27,11 @@ use xebec_machine::preflight;
 
 use crate::{
     build::{self, Need, Profile},
-    conformance::{cluster::IsolatedCluster, images, oci::Store, programs},
+    conformance::{cluster::IsolatedCluster, images, oci::Store, programs, suite},
     dist,
 };
-use disk::Containerd;
 use guest::Guest;
+use machine::{Containerd, Machine};
 use master::Master;
 
 /// The address of the cluster's bridge, where the registry and the name server listen.
@@ -46,7 +54,7 @@ const PROGRAMS: [(&str, &str); 5] = [
 #[derive(Args)]
 pub struct Flags {
     /// Debian release of the machine: bookworm has containerd 1.6, trixie 1.7, forky 2
-    #[arg(long, default_value = "bookworm")]
+    #[arg(long, default_value = "trixie")]
     suite: String,
     /// QEMU's accelerator: tcg emulates, kvm needs /dev/kvm
     #[arg(long, default_value = "tcg", value_parser = ["tcg", "kvm"])]
@@ -55,8 +63,11 @@ pub struct Flags {
     #[arg(long)]
     prepare: bool,
     /// The scenarios to run, each on a fresh disk
-    #[arg(long, value_delimiter = ',', default_value = "agent,join,init,unattended")]
+    #[arg(long, value_delimiter = ',', default_value = "agent,join,init,unattended,up,resources")]
     only: Vec<Scenario>,
+    /// How long the scenario `conformance` runs specs
+    #[arg(long, value_name = "MINUTES", default_value_t = 120)]
+    specs_time: u64,
     /// The same as --only=init
     #[arg(long, conflicts_with = "only")]
     skip_join: bool,
@@ -72,6 +83,24 @@ enum Scenario {
     Init,
     /// `xebec init --prepared` with Debian's untouched containerd, and the guestbook
     Unattended,
+    /// The README's `up`, and the guestbook
+    Up,
+    /// Slices, memory QoS, swap, the CPU, memory and topology managers, and the watchdog
+    Resources,
+    /// Upstream's `NodeConformance` specs
+    Conformance,
+}
+
+/// What the scenarios have in common.
+struct Host<'a> {
+    flags: &'a Flags,
+    dir: PathBuf,
+    /// The machine's file system, with the package.
+    root: PathBuf,
+    images: PathBuf,
+    xebec: PathBuf,
+    kubectl: PathBuf,
+    cluster: IsolatedCluster,
 }
 
 /// Builds the machine, and boots it for each scenario.
@@ -92,35 +121,64 @@ pub fn run(flags: &Flags) -> Result<()> {
     let images = dir.join("images");
     write_images(&images)?;
 
-    let cluster = IsolatedCluster::new(xebec.clone());
-    let boot = |runtime, check: &dyn Fn(&Guest) -> Result<()>| {
-        let _registry = cluster.start_private_registry(&images, &dir, HOST_ADDRESS, REGISTRY_AUTH)?;
-        let image = disk::write_image(&dir, &root, runtime)?;
-        let guest = Guest::boot(&dir, &root, &image, &flags.accel);
-        fs::remove_file(image)?;
-        let guest = guest?;
-        check(&guest).inspect_err(|_| guest.save_journal(&dir.join("journal.log")))
-    };
+    let host = Host { flags, dir, root, images, cluster: IsolatedCluster::new(xebec.clone()), xebec, kubectl };
+    let scenarios = if flags.skip_join { &[Scenario::Init] } else { &flags.only[..] };
+    scenarios.iter().try_for_each(|scenario| host.run(*scenario))
+}
 
-    for scenario in if flags.skip_join { &[Scenario::Init] } else { &flags.only[..] } {
+impl Host<'_> {
+    fn run(&self, scenario: Scenario) -> Result<()> {
+        let Self { cluster, images, .. } = self;
+        let with = |containerd| Machine { containerd, ..Machine::SMALL };
+
         match scenario {
             Scenario::Agent => {
-                let check = |guest: &Guest| checks::run(&cluster, &kubectl, guest);
-                cluster.up().and_then(|()| boot(Containerd::Recommended, &check)).and(cluster.down())?;
+                let check = |guest: &Guest| checks::run(cluster, &self.kubectl, guest);
+                cluster.up().and_then(|()| self.boot(Machine::SMALL, images, check)).and(cluster.down())
             }
-            Scenario::Join => IsolatedCluster::with_bridge_only(HOST_ADDRESS, || {
-                let master = Master::init(&xebec, &kubectl, &dir.join("master"))?;
-                boot(Containerd::UpstreamDefaults, &|guest| join::run(&master, guest))
-            })?,
-            Scenario::Unattended => {
-                IsolatedCluster::with_bridge_only(HOST_ADDRESS, || boot(Containerd::Untouched, &unattended::run))?;
-            }
-            Scenario::Init => {
-                IsolatedCluster::with_bridge_only(HOST_ADDRESS, || boot(Containerd::Recommended, &installation::run))?;
+            Scenario::Join => self.beside_master(with(Containerd::UpstreamDefaults), images, join::run),
+            Scenario::Init => self.alone(Machine::SMALL, installation::run),
+            Scenario::Unattended => self.alone(with(Containerd::Untouched), unattended::run),
+            Scenario::Up => self.alone(quick_start::MACHINE, quick_start::run),
+            Scenario::Resources => self.beside_master(resources::MACHINE, images, resources::run),
+            Scenario::Conformance => {
+                let suite = suite::ensure(suite::NEWEST)?;
+                let time = Duration::from_mins(self.flags.specs_time);
+                self.beside_master(specs::MACHINE, &images::ensure(&suite, suite::NEWEST)?, |master, guest| {
+                    specs::run(master, guest, &suite, self.flags.accel == "tcg", time, &self.dir.join("specs"))
+                })
             }
         }
     }
-    Ok(())
+
+    fn alone(&self, machine: Machine, check: impl FnOnce(&Guest) -> Result<()>) -> Result<()> {
+        IsolatedCluster::with_bridge_only(machine.gateway, || self.boot(machine, &self.images, check))
+    }
+
+    fn beside_master(
+        &self,
+        machine: Machine,
+        images: &Path,
+        check: impl FnOnce(&Master, &Guest) -> Result<()>,
+    ) -> Result<()> {
+        IsolatedCluster::with_bridge_only(machine.gateway, || {
+            let master = Master::init(&self.xebec, &self.kubectl, &self.dir.join("master"))?;
+            self.boot(machine, images, |guest| check(&master, guest))
+        })
+    }
+
+    /// Runs `check` on a fresh disk, beside a registry with `images`.
+    fn boot(&self, machine: Machine, images: &Path, check: impl FnOnce(&Guest) -> Result<()>) -> Result<()> {
+        let Self { dir, root, .. } = self;
+        let _registry = self.cluster.start_private_registry(images, dir, machine.gateway, REGISTRY_AUTH)?;
+
+        let image = disk::write_image(dir, root, machine)?;
+        let guest = Guest::boot(dir, root, &image, machine, &self.flags.accel);
+        fs::remove_file(image)?;
+
+        let guest = guest?;
+        check(&guest).inspect_err(|_| guest.save_journal(&dir.join("journal.log")))
+    }
 }
 
 /// Writes `pause`, `busybox:1`, and a busybox that needs a password as `private:1`.

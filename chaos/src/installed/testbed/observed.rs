@@ -3,7 +3,10 @@
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     thread,
     time::{Duration, Instant},
 };
@@ -40,6 +43,7 @@ pub(in crate::installed) struct Testbed<'run> {
     attempts: Mutex<BTreeMap<Client, Attempts>>,
     /// A node that the operator has given up. Its own clients do not count.
     retired_node: Mutex<Option<String>>,
+    are_clients_paused: AtomicBool,
     started: Instant,
     over: CancellationToken,
 }
@@ -73,6 +77,7 @@ impl<'run> Testbed<'run> {
             token: Mutex::new(token),
             attempts: Mutex::new(clients.iter().map(|client| (client.clone(), Attempts::default())).collect()),
             retired_node: Mutex::default(),
+            are_clients_paused: AtomicBool::new(false),
             started,
             over: cluster.stop.child_token(),
         };
@@ -93,6 +98,11 @@ impl<'run> Testbed<'run> {
 
     fn keep_attempting(&self, client: &Client) {
         while !self.is_over() {
+            if self.are_clients_paused.load(Ordering::Relaxed) {
+                thread::sleep(POLL_INTERVAL);
+                continue;
+            }
+
             let began = self.now();
             let result = client.attempt(self).map_err(|error| format!("{error:#}"));
 
@@ -107,6 +117,11 @@ impl<'run> Testbed<'run> {
                 thread::sleep(client.pause());
             }
         }
+    }
+
+    /// Paused clients begin no attempt.
+    pub fn pause_clients(&self, are_paused: bool) {
+        self.are_clients_paused.store(are_paused, Ordering::Relaxed);
     }
 
     pub(super) fn token(&self) -> String {

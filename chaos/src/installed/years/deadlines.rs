@@ -31,7 +31,10 @@ pub(super) struct Stop {
 }
 
 #[derive(Default)]
-pub(super) struct Deadlines(BTreeMap<i64, Stop>);
+pub(in crate::installed) struct Deadlines {
+    stops: BTreeMap<i64, Stop>,
+    is_only_after: bool,
+}
 
 impl Credential {
     /// As the manual promises it.
@@ -46,19 +49,25 @@ impl Credential {
 }
 
 impl Deadlines {
+    pub(in crate::installed) fn new(is_only_after: bool) -> Self {
+        Self { stops: BTreeMap::new(), is_only_after }
+    }
+
     /// Can be repeated.
     pub(super) fn add(&mut self, credential: Credential, not_before: i64, not_after: i64) {
         for (event, deadline) in [(Event::Renewal, credential.renewal(not_before, not_after)), (Event::End, not_after)]
         {
             for (is_after, time) in [(false, deadline - MARGIN_SECONDS), (true, deadline + MARGIN_SECONDS)] {
-                self.0.insert(time, Stop { time, credential, event, is_after });
+                if is_after || !self.is_only_after {
+                    self.stops.insert(time, Stop { time, credential, event, is_after });
+                }
             }
         }
     }
 
     /// The first stop that is clearly later than `now`. One within an hour would show nothing new.
     pub(super) fn next(&self, now: i64) -> Option<Stop> {
-        self.0.range(now + 3_600..).next().map(|(_, stop)| *stop)
+        self.stops.range(now + 3_600..).next().map(|(_, stop)| *stop)
     }
 }
 

@@ -9,4 +9,5 @@ mod deadlines;
 mod runner;
 mod webhook;
 
+pub(super) use deadlines::Deadlines;
 pub(super) use runner::{live_through, switch_off_for};

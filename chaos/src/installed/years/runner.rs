@@ -31,11 +31,15 @@ struct Calendar<'run> {
     time: Time,
 }
 
-pub(in crate::installed) fn live_through(testbed: &Testbed<'_>, years: u16, dir: &Path) -> Result<()> {
+pub(in crate::installed) fn live_through(
+    testbed: &Testbed<'_>,
+    years: u16,
+    mut deadlines: Deadlines,
+    dir: &Path,
+) -> Result<()> {
     let mut calendar = Calendar::begin(testbed, dir)?;
     let end = calendar.now().as_second() + i64::from(years) * 366 * DAY_SECONDS;
 
-    let mut deadlines = Deadlines::default();
     let mut stops = 0;
     loop {
         for (credential, summary) in calendar.certificates()? {
@@ -84,6 +88,8 @@ impl<'run> Calendar<'run> {
     fn begin(testbed: &'run Testbed<'run>, dir: &Path) -> Result<Self> {
         let Testbed { cluster, nodes, api, .. } = testbed;
         nodes.copy_credentials_for_any_date(&cluster.hosts[0])?;
+        // They take more CPU time than the cluster, and count only at the stops.
+        testbed.pause_clients(true);
 
         let metadata = json!({"name": "pipeline", "annotations": {"kubernetes.io/service-account.name": "client"}});
         api.create(
@@ -162,7 +168,9 @@ impl<'run> Calendar<'run> {
 
         let calls = self.webhook.calls();
         cluster.retry(SERVE_MAX, || checks::nodes_report(testbed, self.now()))?;
+        testbed.pause_clients(false);
         testbed.wait_until_served(STEP_MAX)?;
+        testbed.pause_clients(true);
         ensure!(self.webhook.calls() > calls, "the webhook is no longer called");
 
         cluster.retry(STEP_MAX, || checks::exec_and_pod_token_work(testbed))?;
