@@ -6,13 +6,15 @@ use object_store::{
     ClientConfigKey, ClientOptions,
     client::{HttpClient, HttpConnector},
 };
-use reqwest::{ClientBuilder, NoProxy, Proxy};
+use reqwest::{ClientBuilder, Proxy};
 use rustls::ClientConfig;
+
+use crate::no_proxy::NoProxy;
 
 /// The PEM file with CAs beside the system's.
 const CA_BUNDLE: &str = "AWS_CA_BUNDLE";
-/// Go uses no proxy for these.
-const LOOPBACK: &str = "localhost,127.0.0.0/8,::1";
+/// A command that has this only from the services' file would otherwise not trust what they do.
+const SYSTEM_BUNDLE: &str = "SSL_CERT_FILE";
 
 /// Why the variables cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -51,15 +53,16 @@ impl AwsHttp {
         let path = variable(CA_BUNDLE);
         let unusable = |reason: String| AwsHttpError::Bundle { path: path.clone().unwrap_or_default(), reason };
         let bundle = path.as_ref().map(std::fs::read).transpose().map_err(|error| unusable(error.to_string()))?;
-        let tls =
-            xebec_pki::system_client_config_plus(bundle.as_slice()).map_err(|error| unusable(error.to_string()))?;
+        let of_system = variable(SYSTEM_BUNDLE).and_then(|path| std::fs::read(path).ok());
+        let of_system = of_system.filter(|pem| String::from_utf8_lossy(pem).contains("BEGIN CERTIFICATE"));
+        let bundles: Vec<_> = bundle.into_iter().chain(of_system).collect();
+        let tls = xebec_pki::system_client_config_plus(&bundles).map_err(|error| unusable(error.to_string()))?;
 
-        let direct = NoProxy::from_string(&format!("{},{LOOPBACK}", variable("NO_PROXY").unwrap_or_default()));
+        let direct = NoProxy::new(&variable("NO_PROXY").unwrap_or_default());
         let mut proxies = Vec::new();
-        let kinds: [(_, fn(String) -> _); 2] = [("HTTPS_PROXY", Proxy::https), ("HTTP_PROXY", Proxy::http)];
-        for (name, of_kind) in kinds {
+        for (name, scheme) in [("HTTPS_PROXY", "https"), ("HTTP_PROXY", "http")] {
             if let Some(url) = variable(name) {
-                proxies.push(of_kind(url).map_err(|_| AwsHttpError::Proxy(name))?.no_proxy(direct.clone()));
+                proxies.push(proxy(url, scheme, direct.clone()).map_err(|_| AwsHttpError::Proxy(name))?);
             }
         }
         Ok(Self { tls: ClientConfig::clone(&tls), proxies })
@@ -82,7 +85,8 @@ impl AwsHttp {
         };
         client = match option(ClientConfigKey::ProxyUrl) {
             Some(url) => {
-                let direct = option(ClientConfigKey::ProxyExcludes).and_then(|list| NoProxy::from_string(&list));
+                let direct =
+                    option(ClientConfigKey::ProxyExcludes).and_then(|list| reqwest::NoProxy::from_string(&list));
                 client.proxy(Proxy::all(url).map_err(|_| AwsHttpError::Proxy("AWS_PROXY_URL"))?.no_proxy(direct))
             }
             None => self.proxies.iter().cloned().fold(client, ClientBuilder::proxy),
@@ -100,6 +104,17 @@ impl AwsHttp {
         }
         Ok(client.https_only(!is_on(ClientConfigKey::AllowHttp)).build()?)
     }
+}
+
+/// For the servers with this scheme. reqwest's own list of exceptions knows no ports.
+fn proxy(url: String, scheme: &'static str, direct: NoProxy) -> reqwest::Result<Proxy> {
+    Proxy::all(&url)?;
+    let url = if url.contains("://") { url } else { format!("http://{url}") };
+
+    Ok(Proxy::custom(move |server| {
+        let is_direct = direct.exempts(server.host_str()?, server.port_or_known_default()?);
+        (server.scheme() == scheme && !is_direct).then(|| url.clone())
+    }))
 }
 
 fn builder(tls: ClientConfig) -> ClientBuilder {

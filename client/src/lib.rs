@@ -32,6 +32,7 @@ mod last_failure;
 pub mod leadership;
 mod lease;
 mod list_watch;
+pub mod no_proxy;
 mod node_pods;
 pub mod panics;
 pub mod queue;

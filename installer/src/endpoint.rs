@@ -130,7 +130,7 @@ impl Endpoint {
 
     /// Completes a TLS handshake with a server that the CA has certified.
     pub async fn connect(&self, ca_pem: &str) -> Result<TlsStream<TcpStream>> {
-        let connector = TlsConnector::from(xebec_pki::client_config_from_pem(ca_pem, Vec::new())?);
+        let connector = TlsConnector::from(xebec_pki::client_config_for_own_cluster(ca_pem, Vec::new())?);
         let socket = TcpStream::connect((self.host.as_str(), self.port)).await?;
         Ok(connector.connect(self.host.clone().try_into()?, socket).await?)
     }

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Certificates count as valid this long before they were made, so that hosts whose clocks lag accept them.
-const CLOCK_SKEW_ALLOWED: Duration = Duration::from_secs(5 * 60);
+pub(crate) const CLOCK_SKEW_ALLOWED: Duration = Duration::from_secs(5 * 60);
 const AUTHORITY_VALIDITY: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 /// What a certificate may be used for.

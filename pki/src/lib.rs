@@ -13,6 +13,7 @@ mod der;
 mod discovery;
 mod ecdsa;
 mod identity;
+mod issuer;
 mod keyring;
 mod leaf;
 mod master;
@@ -47,8 +48,8 @@ pub use revoked_clients::{REVOKED_CLIENTS_KEY, REVOKED_CLIENTS_PATH, RevokedClie
 pub use rotating_pool::RotatingPool;
 pub use seal::{CipherError, random_key, seal, unseal};
 pub use tls::{
-    ClientTls, ServerTls, client_config, client_config_from_pem, client_config_with, read_certificates, server_config,
-    server_config_with, system_client_config, system_client_config_plus,
+    ClientTls, ServerTls, client_config, client_config_for_own_cluster, client_config_from_pem, client_config_with,
+    read_certificates, server_config, server_config_with, system_client_config, system_client_config_plus,
 };
 pub use tls::{present_certificate, present_certificate_files};
 pub use unverified::{self_signed_server_config, unverified_client_config, unverified_client_config_with};

@@ -135,7 +135,12 @@ impl MasterCertificates {
         let ends_with_authority = found.not_after_unix_seconds == authority.not_after_unix_seconds
             && now_unix_seconds <= found.not_after_unix_seconds;
 
+        // Earlier releases issued certificates that outlast their CA by their dates.
+        let has_ended_with_authority = now_unix_seconds > authority.not_after_unix_seconds
+            && crate::issuer::is_from_before_the_end(found.not_before_unix_seconds, authority.not_after_unix_seconds);
+
         Ok(found.issuer == authority.subject
+            && !has_ended_with_authority
             && found.alternative_names == names
             && found.not_before_unix_seconds <= now_unix_seconds
             && (ends_with_authority || !found.is_due_for_renewal(now_unix_seconds)))

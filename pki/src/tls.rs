@@ -188,6 +188,16 @@ pub fn client_config_from_pem(ca_pem: &str, alpn: Vec<Vec<u8>>) -> Result<Arc<Cl
     client_config_of(ServerVerifier::of(Roots::of_pem(ca_pem.as_bytes())?, &policy)?, None, &alpn, &policy)
 }
 
+/// As [`client_config_from_pem`], for the cluster's own CAs, which count after their end too.
+///
+/// # Errors
+/// [`Error::Parse`] if there is no certificate in it.
+pub fn client_config_for_own_cluster(ca_pem: &str, alpn: Vec<Vec<u8>>) -> Result<Arc<ClientConfig>, Error> {
+    let policy = TlsPolicy::default();
+    let roots = Roots::of_pem(ca_pem.as_bytes())?.of_own_cluster();
+    client_config_of(ServerVerifier::of(roots, &policy)?, None, &alpn, &policy)
+}
+
 /// Every certificate of a PEM file, in order.
 ///
 /// # Errors

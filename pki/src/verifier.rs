@@ -89,9 +89,12 @@ pub(crate) fn supported_schemes() -> Vec<SignatureScheme> {
     PROVIDER.signature_verification_algorithms.supported_schemes()
 }
 
-fn reloading_roots(ca: &Path) -> Result<Reloading<Roots>, Error> {
+fn reloading_roots(ca: &Path, are_own: bool) -> Result<Reloading<Roots>, Error> {
     let path = ca.to_owned();
-    Reloading::new(vec![ca.to_owned()], move || Roots::read(&path).map(Arc::new))
+    Reloading::new(vec![ca.to_owned()], move || {
+        let roots = Roots::read(&path)?;
+        Ok(Arc::new(if are_own { roots.of_own_cluster() } else { roots }))
+    })
 }
 
 /// Verifies clients.
@@ -110,8 +113,10 @@ impl ClientVerifier {
             Reloading::new(files, move || Revoked::read(&crl).map(Arc::new))
         });
 
+        // Only a master has a CA's key beside its certificate.
+        let are_own = ca.with_extension("key").exists();
         Ok(Self {
-            roots: reloading_roots(ca)?,
+            roots: reloading_roots(ca, are_own)?,
             revoked: revoked.transpose()?,
             is_required,
             allowed: AllowedNames::of(policy)?,
@@ -179,20 +184,20 @@ pub struct ServerVerifier {
 }
 
 impl ServerVerifier {
-    /// Trusts the CAs of a file, which reloads.
+    /// Trusts the CAs of a file, which reloads. They are those of the caller's own cluster, and count after their end too.
     ///
     /// # Errors
     /// The file is missing or malformed.
     pub fn load(ca: &Path, policy: &TlsPolicy) -> Result<Self, Error> {
-        Ok(Self { roots: reloading_roots(ca)?, allowed: AllowedNames::of(policy)? })
+        Ok(Self { roots: reloading_roots(ca, true)?, allowed: AllowedNames::of(policy)? })
     }
 
-    /// Trusts these CAs.
+    /// Trusts these CAs, as [`Self::load`] does.
     ///
     /// # Errors
     /// The policy allows a host name that is none.
     pub fn trusting(authorities: Vec<CertificateDer<'static>>, policy: &TlsPolicy) -> Result<Self, Error> {
-        Self::of(Roots::of_usable(authorities), policy)
+        Self::of(Roots::of_usable(authorities).of_own_cluster(), policy)
     }
 
     pub(crate) fn of(roots: Roots, policy: &TlsPolicy) -> Result<Self, Error> {

@@ -215,6 +215,12 @@ impl Router {
             // So that nodes need not poll `/version`.
             reply.headers_mut().insert(MINOR_VERSION_HEADER, app.objects.registry.features().release.minor().into());
         }
+        if info.path == "/livez"
+            && let Ok(now) = jiff::Timestamp::now().strftime("%a, %d %b %Y %H:%M:%S GMT").to_string().try_into()
+        {
+            // `status` and `join` compare clocks by it. hyper's own is cached, and stands still after the clock was set back.
+            reply.headers_mut().insert(http::header::DATE, now);
+        }
         Ok(reply)
     }
 

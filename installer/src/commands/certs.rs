@@ -43,6 +43,8 @@ use crate::{
 /// Time for all masters to restart once, or for all nodes to renew their certificates.
 const STEP_MAX: Duration = Duration::from_secs(600);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// After so long, a rotation names the node that it waits for.
+const SILENT_WAIT_MAX: Duration = Duration::from_secs(30);
 /// Time in which a failed request is retried: a master has just restarted, or a webhook.
 const RETRY_MAX: Duration = Duration::from_secs(10);
 /// Secrets that may fail before one pass over them ends.
@@ -155,6 +157,9 @@ async fn rotate(machine: &Machine, wanted: Kinds, flags: PlanFlags, check_args: 
     }
 
     let mut guard = Guard::new(machine, WAY_BACK);
+    if flags.force && rotating.kinds.contains(&KeyKind::ServiceAccount) {
+        guard.force(xebec_installer_core::health::Check::Tokens);
+    }
     carry_out(plan, flags.dry_run, async |step| match step {
         Step::AwaitMasters | Step::AwaitNodes => rotating.perform(step).await,
         // An earlier run may have stopped for harm that it did itself, which no comparison of this run would show.
@@ -257,9 +262,13 @@ impl<'a> Rotating<'a> {
             Step::RewriteSecrets => retry(RETRY_MAX, async || self.rewrite_secrets().await)
                 .await
                 .context("the old key is kept; remove the cause, and run `xebec certs rotate` again")?,
-            Step::AwaitNodes => retry(STEP_MAX, async || check_nodes(self.machine).await)
-                .await
-                .context("repair or delete that Node, and run `xebec certs rotate` again")?,
+            Step::AwaitNodes => {
+                if let Err(error) = retry(SILENT_WAIT_MAX, async || check_nodes(self.machine).await).await {
+                    errln!("still waiting: {error:#}. If a node's certificate has ended, run `xebec join` there again");
+                    let renewed = retry(STEP_MAX, async || check_nodes(self.machine).await).await;
+                    renewed.context("repair or delete that Node, and run `xebec certs rotate` again")?;
+                }
+            }
             Step::Retire => self.publish(Some(Phase::Retire)).await?,
         }
         self.wait_for_masters(STEP_MAX).await.context("see `xebec status`, and run `xebec certs rotate` again")

@@ -136,7 +136,7 @@ async fn connect(token: JoinToken, role: JoinRole) -> Result<(Target, kube::Clie
 
     let options = ConnectOptions {
         servers: vec![endpoint.url()],
-        tls: Some(xebec_pki::client_config_from_pem(&ca_pem, Vec::new())?),
+        tls: Some(xebec_pki::client_config_for_own_cluster(&ca_pem, Vec::new())?),
         token: (role == JoinRole::Node).then(|| token.bootstrap_token()),
         component: "join".into(),
         ..Default::default()

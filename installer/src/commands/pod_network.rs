@@ -31,7 +31,7 @@ pub(super) async fn run(machine: &Machine, wanted: Option<Mode>) -> Result<()> {
 
     let maps = Api::namespaced(machine.client().await?, NAMESPACE);
     match wanted {
-        None => outln!("{}", read(&maps).await?.as_deref().unwrap_or(AUTO)),
+        None => outln!("{}", read(&maps).await?.unwrap_or(AUTO)),
         Some(mode) => {
             record(&maps, mode).await?;
             outln!("recorded; in a minute, `xebec status` names any nodes whose pods do not reach each other");
@@ -56,8 +56,11 @@ pub(super) async fn choose_for_new_cluster(machine: &Machine) -> Result<()> {
     Ok(())
 }
 
-async fn read(maps: &Api<ConfigMap>) -> Result<Option<String>> {
-    Ok(maps.get_opt(CONFIG_MAP).await?.and_then(|map| map.data?.remove(MODE_KEY)))
+/// The mode as the nodes read it.
+async fn read(maps: &Api<ConfigMap>) -> Result<Option<&'static str>> {
+    let Some(map) = maps.get_opt(CONFIG_MAP).await? else { return Ok(None) };
+    let is_auto = map.data.as_ref().and_then(|data| data.get(MODE_KEY)).is_some_and(|mode| mode == AUTO);
+    Ok(Some(if is_auto { AUTO } else { VXLAN }))
 }
 
 async fn record(maps: &Api<ConfigMap>, mode: Mode) -> Result<()> {

@@ -7,7 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{Api, ResourceExt as _, api::ListParams};
 use tokio::time::{Instant, sleep};
-use xebec_installer_core::health::{Comparison, Finding, Health, Verdict, WORSE_MAX};
+use xebec_installer_core::health::{Check, Comparison, Finding, Health, Verdict, WORSE_MAX};
 
 use super::{examine, examine_with_smoke_test};
 use crate::{machine::Machine, wait::within};
@@ -24,16 +24,22 @@ pub struct Guard<'a> {
     /// `None` before the first step, so that a dry run probes nothing.
     before: Option<Health>,
     has_smoke_test: bool,
+    forced: Option<Check>,
 }
 
 impl<'a> Guard<'a> {
     pub fn new(machine: &'a Machine, way_back: impl Into<String>) -> Self {
-        Self { machine, way_back: way_back.into(), before: None, has_smoke_test: false }
+        Self { machine, way_back: way_back.into(), before: None, has_smoke_test: false, forced: None }
     }
 
     /// For a change that the masters do not try themselves.
     pub fn with_smoke_test(self) -> Self {
         Self { has_smoke_test: true, ..self }
+    }
+
+    /// For a change with which the operator means to fail this check.
+    pub fn force(&mut self, check: Check) {
+        self.forced = Some(check);
     }
 
     /// As [`Self::step`], for one that changes what the masters do with the nodes' requests.
@@ -51,9 +57,12 @@ impl<'a> Guard<'a> {
     /// Performs `step`, and fails if something then stays worse.
     pub async fn step(&mut self, step: impl Future<Output = Result<()>>) -> Result<()> {
         let step = Box::pin(step);
-        let Self { machine, has_smoke_test, .. } = *self;
+        let Self { machine, has_smoke_test, forced, .. } = *self;
         let examine = || async move {
-            if has_smoke_test { Box::pin(examine_with_smoke_test(machine)).await } else { examine(machine).await }
+            let mut health =
+                if has_smoke_test { Box::pin(examine_with_smoke_test(machine)).await } else { examine(machine).await };
+            health.findings.retain(|finding| Some(finding.check) != forced);
+            health
         };
 
         let before = match self.before.take() {

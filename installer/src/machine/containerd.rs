@@ -1,7 +1,12 @@
 //! Configures a containerd that has [its distribution's defaults](xebec_installer_core::containerd), on a machine that is
 //! about to become a node.
 
-use std::{path::Path, time::Duration};
+use std::{
+    fs::{self, Permissions},
+    os::unix::fs::PermissionsExt as _,
+    path::Path,
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result};
 use xebec_installer_core::containerd::configuration;
@@ -29,8 +34,8 @@ pub async fn configure(machine: &Machine, dry_run: bool) -> Result<()> {
     let built_in = shell::run("containerd", &["config", "default"]).unwrap_or_default();
     let Some(wanted) = configuration(&found, &built_in) else { return Ok(()) };
 
-    // Those are the operator's settings too.
-    if files::has_entries(&Path::new(DIR).join("conf.d")) {
+    // Those are the operator's settings too, and so is a link to a file that another tool keeps.
+    if path.is_symlink() || files::has_entries(&Path::new(DIR).join("conf.d")) {
         return Ok(());
     }
     if dry_run {
@@ -50,7 +55,9 @@ pub async fn configure(machine: &Machine, dry_run: bool) -> Result<()> {
     }
 
     files::create_dir(Path::new(DIR), 0o755)?;
+    let permissions = fs::metadata(&path).map_or_else(|_| Permissions::from_mode(0o644), |old| old.permissions());
     files::replace(&path, wanted)?;
+    fs::set_permissions(&path, permissions).with_context(|| format!("failed to set the mode of {}", path.display()))?;
     shell::run("systemctl", &["enable", UNIT])?;
     shell::run("systemctl", &["restart", UNIT])?;
     errln!("wrote {}, and restarted containerd", path.display());

@@ -16,6 +16,7 @@ use crate::{
         journal::Base,
         missing_keys,
     },
+    files,
     machine::Machine,
 };
 
@@ -25,6 +26,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
 /// Time between listings of a bucket in which `status` names old archives. Each costs a request.
 const BUCKET_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+
+/// In the master's directory: which archive was last uploaded, and where to.
+const UPLOADED_FILE: &str = "last-upload";
 
 /// The newest archive that is in the bucket, and when the bucket was last looked at.
 type Uploaded = Option<(PathBuf, Instant)>;
@@ -110,13 +114,20 @@ async fn upload_newest(
         return Ok(());
     }
 
-    // Write-only credentials may not list. The newest archive is then uploaded once more after a restart.
+    // Write-only credentials may not list, and a locked bucket may refuse a second upload.
+    let record_file = machine.master_dir().join(UPLOADED_FILE);
+    let record = format!("{} {:?} {}\n", s3.url, s3.endpoint, newest.path.display());
+    let is_recorded = |_| std::fs::read_to_string(&record_file).is_ok_and(|found| found == record);
+    let is_listed = |names: Vec<PathBuf>| names.iter().any(|name| newest.path.ends_with(name));
+
     let bucket = Bucket::open(s3)?;
-    let is_there = checked.is_some()
-        || bucket.list().await.is_ok_and(|names| names.iter().any(|name| newest.path.ends_with(name)));
+    let is_there = checked.is_some() || bucket.list().await.map_or_else(is_recorded, is_listed);
     if !is_there {
         bucket.upload_from(directory, &newest.path, Kind::Scheduled.staging_dir(machine)).await?;
         tracing::info!(url = s3.url, "backup uploaded");
+        if let Err(error) = files::write(&record_file, &record) {
+            tracing::warn!(error = format!("{error:#}"), "failed to record the upload; a restart may repeat it");
+        }
     }
 
     expiry.of_bucket(&bucket, &directory.owner, &newest.path).await?;

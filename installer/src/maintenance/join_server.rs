@@ -138,7 +138,7 @@ pub async fn request_blocked_ports(master: IpAddr, ca_pem: &str, request: Reques
 }
 
 async fn exchange<T: DeserializeOwned>(master: IpAddr, ca_pem: &str, message: Message) -> Result<T> {
-    let connector = TlsConnector::from(xebec_pki::client_config_from_pem(ca_pem, vec![ALPN.to_vec()])?);
+    let connector = TlsConnector::from(xebec_pki::client_config_for_own_cluster(ca_pem, vec![ALPN.to_vec()])?);
     let exchange = async {
         let mut stream = connector.connect(master.into(), TcpStream::connect((master, JOIN_PORT)).await?).await?;
         send(&mut stream, &message).await?;

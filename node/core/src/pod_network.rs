@@ -159,6 +159,18 @@ pub fn commands(
     (ip, bridge)
 }
 
+/// The ranges whose tunnel lacks an entry. The texts are what `ip neigh show` and `bridge fdb show` print for the device.
+pub fn broken_tunnels(applied: &BTreeMap<IpNet, Hop>, neighbors: &str, forwarding: &str) -> Vec<IpNet> {
+    let gateways: BTreeSet<&str> = neighbors.lines().filter_map(|line| line.split(' ').next()).collect();
+    let macs: BTreeSet<&str> = forwarding.lines().filter_map(|line| line.split(' ').next()).collect();
+
+    let is_broken = |range: &IpNet, hop: &Hop| match hop {
+        Hop::Tunnel(node) => !gateways.contains(&*range.network().to_string()) || !macs.contains(&*mac(*node)),
+        Hop::Direct(_) => false,
+    };
+    applied.iter().filter(|(range, hop)| is_broken(range, hop)).map(|(range, _)| *range).collect()
+}
+
 /// The destination of a line of `ip route show`, which abbreviates the shortest and the longest prefixes.
 pub fn listed_destination(line: &str) -> Option<IpNet> {
     match line.split(' ').next()? {
@@ -227,5 +239,18 @@ mod tests {
         ] {
             assert_eq!(listed_destination(line), Some(range.parse().unwrap()));
         }
+    }
+
+    #[test]
+    fn a_tunnel_needs_its_neighbor_and_its_forwarding_entry() {
+        let range: IpNet = "10.244.1.0/24".parse().unwrap();
+        let node = "192.0.2.1".parse().unwrap();
+        let applied = BTreeMap::from([(range, Hop::Tunnel(node))]);
+        let neighbor = format!("10.244.1.0 lladdr {} PERMANENT", mac(node));
+        let entry = format!("{} dst 192.0.2.1 self permanent", mac(node));
+
+        assert!(broken_tunnels(&applied, &neighbor, &entry).is_empty());
+        assert_eq!(broken_tunnels(&applied, "", &entry), [range]);
+        assert_eq!(broken_tunnels(&applied, &neighbor, ""), [range]);
     }
 }

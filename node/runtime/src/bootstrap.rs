@@ -35,8 +35,8 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 const SIGNING_MAX: Duration = Duration::from_secs(15 * 60);
 /// Longest time between two reads of a pending request, in case its watch has stalled.
 const PENDING_POLL_MAX: Duration = Duration::from_secs(10);
-/// Time between two checks of a certificate's age.
-const RENEWAL_CHECK: Duration = Duration::from_secs(60);
+/// Time between two checks of a certificate's age. The wall clock may have jumped meanwhile, as after a suspend.
+const RENEWAL_CHECK: Duration = Duration::from_secs(15);
 /// A certificate is renewed when less than this part of its life is left.
 const RENEW_AT_REMAINING_PERCENT: i64 = 25;
 /// A certificate with less than this left counts as expired at start.

@@ -1,6 +1,11 @@
 //! What the machine is and has, from `/proc` and friends.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{
+    collections::BTreeMap,
+    fs,
+    net::{SocketAddr, SocketAddrV6},
+    path::Path,
+};
 
 use k8s_openapi::{
     api::core::v1::{NodeSwapStatus, NodeSystemInfo},
@@ -227,7 +232,15 @@ const RESOLVED_UPLINK_CONF: &str = "/run/systemd/resolve/resolv.conf";
 
 /// A `resolv.conf`, if it can be read.
 pub(crate) fn read_resolv(path: &Path) -> Option<resolv::Resolv> {
-    fs::read_to_string(path).ok().map(|text| resolv::parse(&text))
+    // A comment may be in any encoding.
+    fs::read(path).ok().map(|bytes| resolv::parse(&String::from_utf8_lossy(&bytes)))
+}
+
+/// A `nameserver` of that file. A link-local address names its interface, as in `fe80::1%eth0`.
+pub(crate) fn name_server(text: &str, port: u16) -> Option<SocketAddr> {
+    let Some((address, zone)) = text.split_once('%') else { return Some(SocketAddr::new(text.parse().ok()?, port)) };
+    let scope = zone.parse().ok().or_else(|| nix::net::if_::if_nametoindex(zone).ok())?;
+    Some(SocketAddrV6::new(address.parse().ok()?, port, 0, scope).into())
 }
 
 /// The resolver that pods inherit from the host's `resolv.conf` at `path`.
@@ -241,4 +254,21 @@ pub fn memory_dir(node: &str) -> Option<std::path::PathBuf> {
         nix::sys::statfs::statfs(**root).is_ok_and(|stat| stat.filesystem_type() == nix::sys::statfs::TMPFS_MAGIC)
     };
     ["/run", "/dev/shm"].iter().find(in_memory).map(|root| Path::new(root).join("xebec").join(node))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn name_servers_are_read_as_glibc_reads_them() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, b"# caf\xe9\nnameserver fe80::53%lo\nnameserver 192.0.2.1\nnameserver fe80::1%absent\n")
+            .unwrap();
+
+        let servers = read_resolv(file.path()).unwrap().servers;
+        let addresses: Vec<_> =
+            servers.iter().filter_map(|server| Some(name_server(server, 53)?.to_string())).collect();
+        assert_eq!(addresses, ["[fe80::53%1]:53", "192.0.2.1:53"]);
+    }
 }

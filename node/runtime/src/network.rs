@@ -335,6 +335,11 @@ impl Network {
         if has(ipv4, "0") {
             set_sysctl(ipv4, "1");
         }
+        let of_tunnel =
+            Path::new("/proc/sys/net/ipv4/conf").join(xebec_node_core::pod_network::DEVICE).join("forwarding");
+        if has(&of_tunnel, "0") {
+            set_sysctl(&of_tunnel, "1");
+        }
 
         let ipv6 = Path::new("/proc/sys/net/ipv6/conf/all/forwarding");
         if self.has_ipv6() && has(ipv6, "0") {
@@ -352,9 +357,8 @@ impl Network {
     /// The servers in the host's `resolv.conf`. Cluster DNS runs on the host's network, so it can use a loopback resolver.
     fn upstreams(&self) -> Vec<SocketAddr> {
         let servers = machine::read_resolv(&self.config.resolv_conf).unwrap_or_default().servers;
-        let addresses = servers.iter().filter_map(|server| server.parse().ok());
-        let others = addresses.filter(|server| !self.config.cluster_dns.contains(server));
-        others.map(|server| SocketAddr::new(server, dns::PORT)).collect()
+        let addresses = servers.iter().filter_map(|server| machine::name_server(server, dns::PORT));
+        addresses.filter(|server| !self.config.cluster_dns.contains(&server.ip())).collect()
     }
 
     /// A file without servers is most likely being written, or waits for DHCP. The last ones stay.

@@ -108,6 +108,11 @@ async fn reconcile(mode: Mode, own: &Peer, others: Vec<Peer>, applied: &mut BTre
             .ok_or_else(|| io::Error::other("VXLAN needs the node's InternalIP on one of its interfaces"))?;
         device = pod_network::create_device(subnet.addr(), interface);
     }
+    if device.is_empty() && wanted.values().any(is_tunnel) {
+        for range in broken_tunnels(applied).await? {
+            applied.remove(&range);
+        }
+    }
     let (ip, bridge) = pod_network::commands(&own.ranges, &present().await?, applied, &wanted);
 
     // `-force`: one node's trouble does not hold up the others.
@@ -130,6 +135,16 @@ async fn reconcile(mode: Mode, own: &Peer, others: Vec<Peer>, applied: &mut BTre
     }
     *applied = wanted;
     result
+}
+
+/// Those whose entries another program has removed.
+async fn broken_tunnels(applied: &BTreeMap<IpNet, Hop>) -> io::Result<Vec<IpNet>> {
+    let list = async |program: &str, table: &str| {
+        let listed =
+            process::output(Command::new(program).args([table, "show", "dev", DEVICE]), &[], process::TIMEOUT).await?;
+        io::Result::Ok(String::from_utf8_lossy(&listed).into_owned())
+    };
+    Ok(pod_network::broken_tunnels(applied, &list("ip", "neigh").await?, &list("bridge", "fdb").await?))
 }
 
 /// Removes our routes and the VXLAN device.

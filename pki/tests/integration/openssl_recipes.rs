@@ -7,7 +7,7 @@ use rustls::{
     pki_types::{CertificateDer, UnixTime, pem::PemObject as _},
 };
 use xebec_machine::{shell, skip};
-use xebec_pki::{ClientTls, ServerTls, ServerVerifier, TlsPolicy};
+use xebec_pki::{ClientCa, ClientTls, ServerTls, ServerVerifier, TlsPolicy};
 
 use crate::handshake::shake_hands;
 
@@ -79,4 +79,87 @@ async fn a_client_is_accepted_without_extensions_or_as_a_ca_but_only_from_the_ri
         let user = shake_hands(server, client).await.map(|identity| identity.common_name);
         assert_eq!(user.as_deref().ok(), is_accepted.then_some("alice"), "{name}: {user:?}");
     }
+}
+
+/// `issue NAME ISSUER EXTENSIONS [DAYS]`; a root is its own issuer. No file is named like the key of a master's CA.
+const ISSUE: &str = r#"issue() {
+    openssl req -new -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=$1 -keyout $1.secret -out request
+    printf "$3\n" >extensions; signer="-CA $2 -CAkey $2.secret"; [ $1 != $2 ] || signer="-signkey $1.secret"
+    openssl x509 -req -in request $signer -days ${4:-1} -extfile extensions -out $1
+}
+CA=basicConstraints=CA:true; LEAF=subjectAltName=DNS:hook"#;
+
+/// Whether the client CA `root` accepts `leaf`, with `middle` if there is one.
+fn accepts(dir: &Path) -> bool {
+    let chain: Vec<_> =
+        ["leaf", "middle"].iter().flat_map(|name| CertificateDer::from_pem_file(dir.join(name))).collect();
+    ClientCa::load(&dir.join("root")).unwrap().has_issued(&chain)
+}
+
+#[test]
+fn an_issuer_counts_if_it_does_for_go() {
+    if shell::find_program("openssl").is_none() {
+        return skip::report("needs openssl");
+    }
+
+    for (root, middle, leaf, is_accepted) in [
+        ("$CA", None, "", true),
+        ("basicConstraints=CA:false", None, "", false),
+        ("subjectAltName=DNS:root", None, "", false),
+        (r"$CA\nkeyUsage=digitalSignature", None, "", false),
+        (r"$CA\nextendedKeyUsage=serverAuth", None, "", false),
+        ("$CA,pathlen:0", None, "", true),
+        ("$CA,pathlen:0", Some("$CA"), "", false),
+        ("$CA,pathlen:1", Some("$CA"), "", true),
+        ("$CA", Some(r"$CA\nkeyUsage=digitalSignature"), "", false),
+        ("$CA", Some("basicConstraints=CA:false"), "", false),
+        ("$CA", None, "certificatePolicies=critical,1.2.3.4", true),
+        ("$CA", Some(r"$CA\ncertificatePolicies=critical,1.2.3.4\ninhibitAnyPolicy=critical,0"), "", true),
+        ("$CA", Some(r"$CA\npolicyConstraints=critical,requireExplicitPolicy:0"), "", false),
+        ("$CA", None, "1.2.3.4=critical,DER:0500", false),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let (issuer, between) =
+            middle.map_or(("root", String::new()), |middle| ("middle", format!("issue middle root \"{middle}\"")));
+        run(
+            dir.path(),
+            &format!("{ISSUE}\nissue root root \"{root}\"\n{between}\nissue leaf {issuer} \"$LEAF\\n{leaf}\""),
+        );
+
+        assert_eq!(accepts(dir.path()), is_accepted, "{root}; {middle:?}; {leaf}");
+    }
+}
+
+#[test]
+fn a_ca_that_has_ended_counts_only_on_the_master_that_must_rotate_it() {
+    if shell::find_program("openssl").is_none() {
+        return skip::report("needs openssl");
+    }
+
+    let dir = tempfile::tempdir().unwrap();
+    run(dir.path(), &format!("{ISSUE}\nissue root root $CA 0; issue leaf root $LEAF"));
+    // The CA has ended in the second in which it was made.
+    let has_ended = || Ok((!accepts(dir.path())).then_some(()));
+    xebec_machine::process::wait_for(Duration::from_secs(30), "the CA to be rejected", has_ended).unwrap();
+
+    run(dir.path(), "cp root.secret root.key");
+    assert!(accepts(dir.path()));
+}
+
+#[test]
+fn what_the_own_ca_has_issued_for_longer_ends_with_it() {
+    if shell::find_program("openssl").is_none() {
+        return skip::report("needs openssl");
+    }
+
+    let dir = tempfile::tempdir().unwrap();
+    run(dir.path(), &format!("{ISSUE}\nissue root root $CA 1; issue leaf root $LEAF 365"));
+    let leaf = CertificateDer::from_pem_file(dir.path().join("leaf")).unwrap();
+    let verifier = ServerVerifier::load(&dir.path().join("root"), &TlsPolicy::default()).unwrap();
+
+    let verifies = |hours: u64| {
+        let time = UnixTime::since_unix_epoch(Duration::from_secs(UnixTime::now().as_secs() + hours * 3600));
+        verifier.verify_server_cert(&leaf, &[], &"hook".try_into().unwrap(), &[], time).is_ok()
+    };
+    assert_eq!([1, 48].map(verifies), [true, false]);
 }

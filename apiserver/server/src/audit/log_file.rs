@@ -7,6 +7,9 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 
+/// The longest time between two searches for rotated files beyond the retention, while events are written.
+const CLEANUP_INTERVAL: SignedDuration = SignedDuration::from_hours(24);
+
 pub(super) struct LogFile {
     path: PathBuf,
     /// `None` after a failure: the next write opens the file again.
@@ -16,13 +19,15 @@ pub(super) struct LogFile {
     retention: Retention,
     /// Compression takes seconds, for which requests must not wait.
     cleanup: Option<JoinHandle<()>>,
+    /// When the last one began.
+    cleaned: Option<Timestamp>,
 }
 
 impl LogFile {
     pub(super) fn open(path: &Path, bytes_max: u64, retention: Retention) -> io::Result<Self> {
         let path = std::path::absolute(path)?;
         fs::create_dir_all(path.parent().unwrap_or(&path))?;
-        Ok(Self { file: Some(open_private(&path)?), path, bytes_max, retention, cleanup: None })
+        Ok(Self { file: Some(open_private(&path)?), path, bytes_max, retention, cleanup: None, cleaned: None })
     }
 
     /// Appends whole lines, after a rotation if they do not fit.
@@ -33,6 +38,10 @@ impl LogFile {
             self.rotate(now)?;
             file = open_private(&self.path)?;
             length = 0;
+        }
+        // A quiet log may not be rotated for years.
+        if self.cleaned.is_none_or(|cleaned| now.duration_since(cleaned).abs() >= CLEANUP_INTERVAL) {
+            self.start_cleanup(now)?;
         }
 
         if let Err(error) = file.write_all(lines) {
@@ -52,6 +61,12 @@ impl LogFile {
         let newest = backups(&self.path)?.first().map(|(at, _)| *at + SignedDuration::from_millis(1));
         let at = newest.map_or(now, |newest| newest.max(now));
         fs::rename(&self.path, self.path.with_file_name(format!("{prefix}{}{suffix}", at.strftime(TIME_FORMAT))))?;
+        self.start_cleanup(now)
+    }
+
+    fn start_cleanup(&mut self, now: Timestamp) -> io::Result<()> {
+        self.finish_cleanup();
+        self.cleaned = Some(now);
 
         let path = self.path.clone();
         let retention = self.retention;
@@ -149,6 +164,11 @@ mod tests {
         assert_eq!(count_overdue(&path, defaults, at(2028)).unwrap(), 1);
 
         assert_eq!(rotate(Retention { age_days_max: 30, ..defaults }, &[2029]), [at(2029)]);
+
+        let mut quiet = LogFile::open(&path, 0, defaults).unwrap();
+        quiet.append(b"\n", at(2031)).unwrap();
+        quiet.finish_cleanup();
+        assert!(backups(&path).unwrap().is_empty(), "the age counts without a rotation too");
     }
 
     #[test]

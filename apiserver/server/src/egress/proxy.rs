@@ -5,16 +5,15 @@ use super::{Connection, EgressError, Tls, tls};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::Uri;
-use ipnet::IpNet;
 use percent_encoding::percent_decode_str;
-use std::net::IpAddr;
 use std::sync::Arc;
 use xebec_apiserver_core::egress::Endpoint;
+use xebec_client::no_proxy::NoProxy;
 
 /// The values of the two variables. It has no `Debug`: the URL may hold a password.
 pub(super) struct Proxy {
     url: String,
-    exceptions: String,
+    exceptions: NoProxy,
 }
 
 impl Proxy {
@@ -22,13 +21,13 @@ impl Proxy {
         let read = |names: [&str; 2]| names.into_iter().flat_map(std::env::var).find(|value| !value.is_empty());
         Self {
             url: read(["HTTPS_PROXY", "https_proxy"]).unwrap_or_default(),
-            exceptions: read(["NO_PROXY", "no_proxy"]).unwrap_or_default().to_ascii_lowercase(),
+            exceptions: NoProxy::new(&read(["NO_PROXY", "no_proxy"]).unwrap_or_default()),
         }
     }
 
     /// Opens a byte stream to a server, through the proxy unless the server is exempt.
     pub(super) async fn connect(&self, server: &Endpoint) -> Result<Connection, EgressError> {
-        if self.url.is_empty() || self.is_exempt(server) {
+        if self.url.is_empty() || self.exceptions.exempts(&server.host, server.port) {
             return dial(server).await;
         }
 
@@ -55,26 +54,6 @@ impl Proxy {
             }
         }
     }
-
-    fn is_exempt(&self, server: &Endpoint) -> bool {
-        let host = server.host.to_ascii_lowercase();
-        let address = host.parse::<IpAddr>().ok();
-        if host == "localhost" || address.is_some_and(|address| address.is_loopback()) {
-            return true;
-        }
-
-        let port = format!(":{}", server.port);
-        self.exceptions.split(',').map(str::trim).filter(|entry| !entry.is_empty()).any(|entry| {
-            let name = entry.strip_suffix(&port).unwrap_or(entry).trim_matches(['[', ']']);
-            match address {
-                _ if entry == "*" => true,
-                Some(address) => {
-                    name.parse() == Ok(address) || entry.parse::<IpNet>().is_ok_and(|range| range.contains(&address))
-                }
-                None => host == name || host.ends_with(&format!(".{}", name.trim_start_matches(['*', '.']))),
-            }
-        })
-    }
 }
 
 #[cfg(test)]
@@ -82,25 +61,11 @@ mod tests {
     use super::*;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-    #[test]
-    fn no_proxy_takes_domains_addresses_ranges_and_ports() {
-        let proxy = Proxy {
-            url: String::new(),
-            exceptions: "a.test, .b.test,c.test:443,d.test:1,192.0.2.0/25,fd00::1,".into(),
-        };
-        for host in ["a.test", "x.A.test", "x.b.test", "c.test", "192.0.2.1", "[fd00::1]", "localhost", "127.0.0.1"] {
-            assert!(proxy.is_exempt(&Endpoint::direct(host, 443)), "{host}");
-        }
-        for host in ["xa.test", "b.test", "d.test", "192.0.2.200"] {
-            assert!(!proxy.is_exempt(&Endpoint::direct(host, 443)), "{host}");
-        }
-    }
-
     #[tokio::test]
     async fn the_proxy_gets_connect_with_its_credentials() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let proxy =
-            Proxy { url: format!("http://a:b%40@{}", listener.local_addr().unwrap()), exceptions: String::new() };
+            Proxy { url: format!("http://a:b%40@{}", listener.local_addr().unwrap()), exceptions: NoProxy::default() };
         let serve = async {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut head = String::new();

@@ -13,6 +13,7 @@ use nix::sched::{CloneFlags, setns};
 use serde_json::json;
 use tokio::time::Instant;
 use xebec_chaos_core::history::{Action, Answer};
+use xebec_machine::shell;
 
 use super::{WorkloadContext, deployments::deployment, establish};
 use crate::{api::ApiClient, etcd::Failure, workloads::Client};
@@ -97,7 +98,8 @@ fn exchange(namespace: &str, address: SocketAddr) -> Result<()> {
     let file = File::open(namespace).with_context(|| format!("cannot open {namespace}"))?;
     setns(file, CloneFlags::CLONE_NEWNET).context("cannot enter the namespace")?;
 
-    let mut stream = TcpStream::connect_timeout(&address, STEP_MAX).context("no connection")?;
+    let connected = TcpStream::connect_timeout(&address, STEP_MAX);
+    let mut stream = connected.with_context(|| format!("no connection (conntrack: {})", unanswered_flow(address)))?;
     stream.set_read_timeout(Some(STEP_MAX))?;
     stream.set_write_timeout(Some(STEP_MAX))?;
 
@@ -108,4 +110,16 @@ fn exchange(namespace: &str, address: SocketAddr) -> Result<()> {
         bail!("answered {answer:?}");
     }
     Ok(())
+}
+
+/// The newest entry of a flow to `address` that got no reply, in this thread's namespace. Its second pair of addresses shows
+/// whether NAT has chosen an endpoint.
+fn unanswered_flow(address: SocketAddr) -> String {
+    let filter = ["--proto", "tcp", "--state", "SYN_SENT", "--orig-dst", &address.ip().to_string()];
+    let Ok(entries) = shell::run("conntrack", &[&["--dump"], &filter[..]].concat()) else {
+        return "cannot be read".to_owned();
+    };
+
+    let seconds_left = |entry: &&str| entry.split_whitespace().nth(2).and_then(|seconds| seconds.parse::<u32>().ok());
+    entries.lines().max_by_key(seconds_left).unwrap_or("no entry").to_owned()
 }

@@ -24,10 +24,14 @@ pub fn of_authorities(authorities: &[Authority], now: Timestamp) -> Option<Findi
     };
     let first = authorities.iter().filter(is_due).min_by_key(|authority| authority.not_after)?;
 
+    let (tense, of_nodes) = if first.not_after <= now {
+        ("ended", "and join each node again when it waits for them")
+    } else {
+        ("ends", "while all nodes are up")
+    };
     let message = format!(
-        "The CA {} {} on {}, and with it all its certificates: run `xebec certs rotate --ca` while all nodes are up.",
+        "The CA {} {tense} on {}, and with it all its certificates: run `xebec certs rotate --ca` {of_nodes}.",
         first.file,
-        if first.not_after <= now { "ended" } else { "ends" },
         first.not_after.strftime("%F"),
     );
     Some(Finding::warning(Check::Certificates, message))

@@ -186,8 +186,8 @@ fn of_paths(node: &String, paths: &Paths<'_>) -> Finding {
         )
     } else {
         format!(
-            "No packets pass between the pods of {ends}: check `ip route` there, and that firewalls let the pod range and UDP port 8472 \
-             pass. Most clouds need VXLAN; see \"Pod network\" on the networking page."
+            "No packets pass between the pods of {ends}: check `ip route` and the agent's log there, and that firewalls let the pod range and \
+             UDP port 8472 pass. Most clouds need VXLAN; see \"Pod network\" on the networking page."
         )
     };
 

@@ -1,9 +1,10 @@
-//! Whether pods will have a network on this machine: the runtime's CNI directories, the firewall and the MTU.
+//! Whether pods will have a network on this machine: the runtime's CNI directories, the firewall, the MTU and the tunnel.
 
 mod cni;
 pub(crate) mod firewall;
 mod mtu;
 mod probe;
+mod tunnel;
 
 use anyhow::Result;
 
@@ -29,7 +30,13 @@ pub(crate) async fn check(machine: &Machine) -> Vec<Result<()>> {
     }
 
     let dirs = CniDirs::of(&machine.config).await;
-    vec![dirs.missing_links().map(drop), dirs.check_configuration(), mtu::check(machine), firewall::check(machine)]
+    vec![
+        dirs.missing_links().map(drop),
+        dirs.check_configuration(),
+        mtu::check(machine),
+        tunnel::check(machine),
+        firewall::check(machine),
+    ]
 }
 
 /// Links installed CNI plugins into the directory where the runtime looks for them.

@@ -1,0 +1,58 @@
+//! Whether the node agent can create its VXLAN device.
+
+use anyhow::{Result, bail};
+use serde_json::Value;
+use xebec_machine::shell;
+use xebec_node_core::pod_network::DEVICE;
+
+use crate::machine::Machine;
+
+/// The agent's, and also flannel's and Cilium's.
+const PORT: u64 = 8472;
+const NETWORK_ID: u64 = 1;
+
+/// Another plugin's device outlives that plugin until a reboot, also after `kubeadm reset`.
+pub(super) fn check(machine: &Machine) -> Result<()> {
+    if machine.config.node_arg("pod-network") == Some("cloud") {
+        return Ok(());
+    }
+
+    let listed = shell::run("ip", &["-json", "-details", "link", "show", "type", "vxlan"]).unwrap_or_default();
+    if let Some(name) = conflicting(&serde_json::from_str::<Vec<Value>>(&listed).unwrap_or_default()) {
+        bail!(
+            "the device {name} of another pod network has UDP port {PORT}, which pods need to reach other nodes; run `ip link delete \
+             {name}`, or to keep that network, add pod-network=none under args.node"
+        );
+    }
+    Ok(())
+}
+
+/// Devices share a port if their network IDs differ, but an `external` one takes all IDs.
+fn conflicting(links: &[Value]) -> Option<&str> {
+    let conflicts = |link: &&Value| {
+        let vxlan = &link["linkinfo"]["info_data"];
+        link["ifname"] != DEVICE && vxlan["port"] == PORT && (vxlan["id"] == NETWORK_ID || vxlan["external"] == true)
+    };
+    links.iter().find(conflicts)?["ifname"].as_str()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_device_that_has_the_agents_port_and_id_conflicts() {
+        for (name, vxlan, is_found) in [
+            ("flannel.1", json!({"id": 1, "port": 8472}), true),
+            ("cilium_vxlan", json!({"external": true, "id": 0, "port": 8472}), true),
+            ("vxlan.calico", json!({"id": 4096, "port": 4789}), false),
+            ("other", json!({"external": false, "id": 2, "port": 8472}), false),
+            (DEVICE, json!({"id": 1, "port": 8472}), false),
+        ] {
+            let links = [json!({"ifname": name, "linkinfo": {"info_data": vxlan}})];
+            assert_eq!(conflicting(&links), is_found.then_some(name));
+        }
+    }
+}
