@@ -4,7 +4,9 @@
 
 use rustls::pki_types::UnixTime;
 use webpki::Error;
-use x509_parser::{certificate::X509Certificate, parse_x509_certificate, x509::X509Version};
+use x509_parser::{
+    certificate::X509Certificate, extensions::ParsedExtension, parse_x509_certificate, x509::X509Version,
+};
 
 use crate::{Usage, authority::CLOCK_SKEW_ALLOWED};
 
@@ -26,6 +28,15 @@ pub(crate) fn check_may_sign(issuer: &X509Certificate<'_>, intermediates: usize)
     let most = constraints.and_then(|constraints| constraints.path_len_constraint);
     if most.is_some_and(|most| intermediates > most as usize) {
         return Err(Error::PathLenConstraintViolated);
+    }
+    Ok(())
+}
+
+/// webpki checks this in all certificates but the root.
+pub(crate) fn check_critical_extensions(root: &X509Certificate<'_>) -> Result<(), Error> {
+    let mut critical = root.extensions().iter().filter(|extension| extension.critical);
+    if critical.any(|extension| matches!(extension.parsed_extension(), ParsedExtension::UnsupportedExtension { .. })) {
+        return Err(Error::UnsupportedCriticalExtension);
     }
     Ok(())
 }

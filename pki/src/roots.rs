@@ -126,6 +126,7 @@ impl Roots {
         let check_root = |root: &CertificateDer<'_>| {
             let root = issuer::parse(root)?;
             issuer::check_may_sign(&root, below)?;
+            issuer::check_critical_extensions(&root)?;
             match issuer::check_dates(&root, now) {
                 // A master whose clock is far behind must start too.
                 Err(webpki::Error::CertNotValidYet { .. }) if self.are_own => {}

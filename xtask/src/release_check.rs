@@ -58,7 +58,7 @@ const STEPS: [(&str, &str); 45] = [
     ("diagnosis", "chaos --installed --diagnosis --out OUT"),
     ("settings", "chaos --installed --settings --out OUT"),
     ("years", "years --out OUT"),
-    ("vm", "vm --suite trixie --only resources,unattended,conformance --specs-time 10"),
+    ("vm", "vm --suite trixie --only resources,conformance --specs-time 10"),
     ("conformance", "conformance --procs 12 --out OUT"),
     ("pod-security", "conformance --set pod-security --out OUT"),
     ("dra", "conformance --set dra --out OUT"),

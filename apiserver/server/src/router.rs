@@ -120,7 +120,12 @@ impl Router {
         let is_below =
             |path: &str| info.path.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
         if HEALTH_PATHS.into_iter().any(is_below) {
-            return Ok(Box::pin(nonresource::health(&self.app, &info.path, query)).await);
+            let mut reply = Box::pin(nonresource::health(&self.app, &info.path, query)).await;
+            // `status` and `join` compare clocks by it. hyper's own is cached, and stands still after the clock was set back.
+            if let Ok(now) = jiff::Timestamp::now().strftime("%a, %d %b %Y %H:%M:%S GMT").to_string().try_into() {
+                reply.headers_mut().insert(http::header::DATE, now);
+            }
+            return Ok(reply);
         }
 
         let usual = self.request_timeout;
@@ -214,12 +219,6 @@ impl Router {
         if is_renewal {
             // So that nodes need not poll `/version`.
             reply.headers_mut().insert(MINOR_VERSION_HEADER, app.objects.registry.features().release.minor().into());
-        }
-        if info.path == "/livez"
-            && let Ok(now) = jiff::Timestamp::now().strftime("%a, %d %b %Y %H:%M:%S GMT").to_string().try_into()
-        {
-            // `status` and `join` compare clocks by it. hyper's own is cached, and stands still after the clock was set back.
-            reply.headers_mut().insert(http::header::DATE, now);
         }
         Ok(reply)
     }

@@ -108,6 +108,7 @@ fn an_issuer_counts_if_it_does_for_go() {
         ("subjectAltName=DNS:root", None, "", false),
         (r"$CA\nkeyUsage=digitalSignature", None, "", false),
         (r"$CA\nextendedKeyUsage=serverAuth", None, "", false),
+        (r"$CA\n1.2.3.4=critical,DER:0500", None, "", false),
         ("$CA,pathlen:0", None, "", true),
         ("$CA,pathlen:0", Some("$CA"), "", false),
         ("$CA,pathlen:1", Some("$CA"), "", true),

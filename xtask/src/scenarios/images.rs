@@ -20,7 +20,7 @@ use crate::{
 
 /// The version of the stock programs.
 pub const KUBERNETES_VERSION: &str = "v1.34.3";
-/// As the installer's manifest has it.
+/// As the installer's manifest has it. The program inside is conda-forge's, of an earlier patch release.
 pub const TRAEFIK: &str = "traefik:v3.7.23";
 /// What a conda environment takes from the machine's C library.
 const SYSTEM_LIBRARIES: [&str; 6] =

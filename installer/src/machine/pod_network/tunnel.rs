@@ -1,6 +1,11 @@
 //! Whether the node agent can create its VXLAN device.
 
-use anyhow::{Result, bail};
+use std::{
+    io::ErrorKind,
+    net::{Ipv4Addr, UdpSocket},
+};
+
+use anyhow::{Result, bail, ensure};
 use serde_json::Value;
 use xebec_machine::shell;
 use xebec_node_core::pod_network::DEVICE;
@@ -8,7 +13,7 @@ use xebec_node_core::pod_network::DEVICE;
 use crate::machine::Machine;
 
 /// The agent's, and also flannel's and Cilium's.
-const PORT: u64 = 8472;
+const PORT: u16 = 8472;
 const NETWORK_ID: u64 = 1;
 
 /// Another plugin's device outlives that plugin until a reboot, also after `kubeadm reset`.
@@ -18,12 +23,22 @@ pub(super) fn check(machine: &Machine) -> Result<()> {
     }
 
     let listed = shell::run("ip", &["-json", "-details", "link", "show", "type", "vxlan"]).unwrap_or_default();
-    if let Some(name) = conflicting(&serde_json::from_str::<Vec<Value>>(&listed).unwrap_or_default()) {
+    let links: Vec<Value> = serde_json::from_str(&listed).unwrap_or_default();
+    if let Some(name) = conflicting(&links) {
         bail!(
             "the device {name} of another pod network has UDP port {PORT}, which pods need to reach other nodes; run `ip link delete \
              {name}`, or to keep that network, add pod-network=none under args.node"
         );
     }
+
+    // VXLAN devices share the kernel's socket with each other, but with no program.
+    let is_shared = links.iter().any(|link| link["linkinfo"]["info_data"]["port"] == PORT);
+    let is_taken =
+        UdpSocket::bind((Ipv4Addr::UNSPECIFIED, PORT)).is_err_and(|error| error.kind() == ErrorKind::AddrInUse);
+    ensure!(
+        is_shared || !is_taken,
+        "a program has UDP port {PORT}, which pods need to reach other nodes; `ss -ulpn` names it"
+    );
     Ok(())
 }
 
