@@ -184,6 +184,11 @@ enum Bench {
         --config-percent N (10) --idle-seconds N (120) --soak DURATION --soak-rate N (60)"
     )]
     Scale(Forwarded),
+    /// The node agent beside a kubelet, kube-proxy and CoreDNS: pods, probes, scrapes, Services, DNS and a NetworkPolicy
+    #[command(
+        after_help = "--only pods,dns,policy,services --pods N (110) --services N (10000) --peers N (5000) --seconds N (60)"
+    )]
+    Node(Forwarded),
     /// What one careless tenant takes from a quiet one, on three masters with a memory cap
     #[command(after_help = "--phases NAMES --memory-mib N (4096) --large-objects N (500) --small-objects N (100000) \
         --informers N (1000) --seconds N (15) --nodes N (10)")]
@@ -261,6 +266,7 @@ fn run(arguments: Arguments) -> Result<()> {
         Command::Bench { what: Bench::Cluster } => bench::cluster::run(),
         Command::Bench { what: Bench::Apiserver(Forwarded { words }) } => bench::control_plane::apiserver(&words),
         Command::Bench { what: Bench::Scale(Forwarded { words }) } => bench::control_plane::scale(&words),
+        Command::Bench { what: Bench::Node(Forwarded { words }) } => parity::node::bench(&words),
         Command::Bench { what: Bench::Neighbors(Forwarded { words }) } => bench::control_plane::neighbors(&words),
         Command::Bench { what: Bench::Changes(flags) } => bench::changes::run(&flags),
         Command::Bench { what: Bench::Failover(flags) } => bench::failover::run(&flags),

@@ -33,7 +33,11 @@ pub(crate) fn path_of(object: &Value) -> String {
     let kind = text(&object["kind"]);
     let root = if version == "v1" { "api" } else { "apis" };
     let scope = if CLUSTER_SCOPED.contains(&kind) { "" } else { "namespaces/default/" };
-    let plural = kind.to_lowercase() + if kind.ends_with('s') { "es" } else { "s" };
+    let plural = match kind.to_lowercase() {
+        kind if kind.ends_with('s') => kind + "es",
+        kind if kind.ends_with("policy") => kind.replace("policy", "policies"),
+        kind => kind + "s",
+    };
     format!("/{root}/{version}/{scope}{plural}/{}", text(&object["metadata"]["name"]))
 }
 

@@ -1,11 +1,12 @@
 //! `cargo xtask parity node`: the same seeded pods and events for our node agent and for a stock kubelet, and the same
 //! queries for our DNS and for CoreDNS, and the same flows for our proxy and for kube-proxy. See `docs/testing/parity-node.md`.
-//! `cargo xtask agent-upgrade` uses the same pods and clients.
+//! `cargo xtask agent-upgrade` and `cargo xtask bench node` use the same pods and clients.
 
 #![forbid(unsafe_code)]
 
 mod api;
 mod batch;
+mod bench;
 mod dns;
 mod events;
 mod fixture;
@@ -29,7 +30,7 @@ use anyhow::{Result, ensure};
 use clap::Parser;
 use xebec_cluster::{Cluster, ClusterSpec, Placement};
 
-use crate::{api::Api, batch::Batch, node::Node, report::Report};
+use crate::{api::Api, batch::Batch, node::Node, report::Report, stock::Purpose};
 
 /// Tests the nodes of a running reference cluster
 #[derive(Parser)]
@@ -47,6 +48,8 @@ enum Command {
     Compare(Flags),
     /// Restart the agents one by one under load
     Upgrade(upgrade::Flags),
+    /// Measure the first node beside the second, which gets a stock kubelet, kube-proxy and CoreDNS
+    Bench(bench::Flags),
 }
 
 #[derive(Clone, Copy, clap::ValueEnum)]
@@ -103,13 +106,14 @@ async fn main() -> Result<()> {
 
     match command {
         Command::Compare(flags) => compare_and_report(&flags, &api, &cluster).await,
+        Command::Bench(flags) => bench::run(&flags, &api, &cluster).await,
         Command::Upgrade(flags) => upgrade::run(&flags, &api, &cluster).await,
     }
 }
 
 async fn compare_and_report(flags: &Flags, api: &Api, cluster: &Cluster) -> Result<()> {
     stock::check_release(api, &flags.kubelet).await?;
-    let nodes = [Node::ours(cluster, 1), Node::stock(cluster, &flags.kubelet)?];
+    let nodes = [Node::ours(cluster, 1), Node::stock(cluster, &flags.kubelet, Purpose::Comparison)?];
 
     let mut report = Report::new(&flags.logs)?;
     let compared = compare(flags, api, cluster, &nodes, &mut report).await;

@@ -16,7 +16,7 @@ use xebec_machine::{
 use xebec_pki::TlsConnector;
 use xebec_proto::cri::{self, runtime_service_client::RuntimeServiceClient};
 
-use crate::stock;
+use crate::stock::{self, Purpose};
 
 /// The name under which a pod's sandbox is listed among its containers.
 pub(crate) const SANDBOX: &str = "sandbox";
@@ -44,10 +44,10 @@ impl Node {
         Self::new(cluster, cluster.spec.worker(number), None)
     }
 
-    pub(crate) fn stock(cluster: &Cluster, kubelet: &Path) -> Result<Self> {
+    pub(crate) fn stock(cluster: &Cluster, kubelet: &Path, purpose: Purpose) -> Result<Self> {
         let host = cluster.spec.worker(2);
-        let launch = stock::start(cluster, &host, kubelet)?;
-        let proxy = Some(stock::proxy(cluster, &host, &kubelet.with_file_name("kube-proxy")));
+        let launch = stock::start(cluster, &host, kubelet, purpose)?;
+        let proxy = Some(stock::proxy(cluster, &host, &kubelet.with_file_name("kube-proxy"), purpose));
         let mut node = Self::new(cluster, host, Some(launch));
         node.proxy = proxy;
         node.start_proxy()?;

@@ -31,6 +31,14 @@ const KERNEL_SETTINGS: [(&str, u32); 6] = [
     ("kernel/keys/root_maxbytes", 25_000_000),
 ];
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// With kube-proxy's default mode, and a kubelet that reports soon.
+    Comparison,
+    /// With kube-proxy's fastest mode, and a kubelet that has its default periods.
+    Benchmark,
+}
+
 /// Fails unless the cluster serves the kubelet's release. An older API server drops fields of the kubelet's status, and a
 /// kubelet emulates no other release.
 pub(crate) async fn check_release(api: &Api, kubelet: &Path) -> Result<()> {
@@ -50,7 +58,7 @@ fn release(version: &str) -> Option<&str> {
 }
 
 /// Replaces the host's agent, and returns how to start the kubelet again.
-pub(crate) fn start(cluster: &Cluster, host: &Host, kubelet: &Path) -> Result<Launch> {
+pub(crate) fn start(cluster: &Cluster, host: &Host, kubelet: &Path, purpose: Purpose) -> Result<Launch> {
     let dir = host.dir.display();
     ensure!(host.dir.join("run").exists(), "{} has no mounts of its own: the xebec binary is too old", host.name);
     let socket = format!("{dir}/containerd.sock");
@@ -70,7 +78,7 @@ pub(crate) fn start(cluster: &Cluster, host: &Host, kubelet: &Path) -> Result<La
     // Below the host's own cgroup, which the cluster's teardown removes.
     let cgroup_root = format!("xebec/{}-{}", cluster.spec.name, host.name);
     create_cgroup(&cgroup_root)?;
-    fs::write(host.dir.join("kubelet.json"), configuration(host, &cgroup_root).to_string())?;
+    fs::write(host.dir.join("kubelet.json"), configuration(host, &cgroup_root, purpose).to_string())?;
     fs::write(host.dir.join("kubeconfig"), kubeconfig(cluster).to_string())?;
 
     let argv = [
@@ -101,11 +109,11 @@ fn launch(host: &Host, argv: &[&str]) -> Launch {
     }
 }
 
-/// kube-proxy in its default mode. All settings that it changes belong to the host's network namespace.
-pub(crate) fn proxy(cluster: &Cluster, host: &Host, program: &Path) -> Launch {
+/// All settings that kube-proxy changes belong to the host's network namespace.
+pub(crate) fn proxy(cluster: &Cluster, host: &Host, program: &Path, purpose: Purpose) -> Launch {
     let argv = [
         &*program.to_string_lossy(),
-        "--proxy-mode=iptables",
+        if purpose == Purpose::Benchmark { "--proxy-mode=nftables" } else { "--proxy-mode=iptables" },
         "--cluster-cidr=10.244.0.0/16",
         "--conntrack-max-per-core=0",
         "--oom-score-adj=0",
@@ -138,7 +146,8 @@ fn create_cgroup(name: &str) -> Result<()> {
     Ok(())
 }
 
-fn configuration(host: &Host, cgroup_root: &str) -> Value {
+fn configuration(host: &Host, cgroup_root: &str, purpose: Purpose) -> Value {
+    let period = if purpose == Purpose::Benchmark { "1m" } else { "10s" };
     let dir = host.dir.display();
     json!({
         "apiVersion": "kubelet.config.k8s.io/v1beta1",
@@ -147,13 +156,13 @@ fn configuration(host: &Host, cgroup_root: &str) -> Value {
         "tlsCertFile": format!("{dir}/{SERVING}.crt"),
         "tlsPrivateKeyFile": format!("{dir}/{SERVING}.key"),
         "authentication": {"x509": {"clientCAFile": format!("{dir}/data/pki/ca.crt")}},
-        "volumeStatsAggPeriod": "10s",
+        "volumeStatsAggPeriod": period,
         "volumePluginDir": format!("{dir}/kubelet/volume-plugins"),
         "cgroupRoot": format!("/{cgroup_root}"),
         "clusterDNS": ["10.96.0.10"],
         "clusterDomain": "cluster.local",
         "nodeLeaseDurationSeconds": 8,
-        "syncFrequency": "10s",
+        "syncFrequency": period,
         // The machine is not the kubelet's own.
         "protectKernelDefaults": true,
         "makeIPTablesUtilChains": false,

@@ -18,24 +18,30 @@ pub fn compare(arguments: &[String]) -> Result<()> {
         fs::remove_dir_all(&logs)?;
     }
 
-    let mut words = vec!["compare".into()];
-    for (flag, path) in
-        [("--logs", logs), ("--kubelet", stock::programs()?.join("kubelet")), ("--coredns", programs::coredns()?)]
-    {
-        words.extend([flag.into(), path.into()]);
-    }
-    run_in_cluster(&words, arguments)
+    let words = [vec!["compare".into(), "--logs".into(), logs.into()], stock_programs()?].concat();
+    run_in_cluster(Profile::Release, &words, arguments)
+}
+
+/// `cargo xtask bench node`.
+pub fn bench(arguments: &[String]) -> Result<()> {
+    ensure!(preflight::is_root(), "the reference cluster needs root");
+    run_in_cluster(Profile::Dist, &[vec!["bench".into()], stock_programs()?].concat(), arguments)
+}
+
+fn stock_programs() -> Result<Vec<OsString>> {
+    let kubelet = stock::programs()?.join("kubelet");
+    Ok(vec!["--kubelet".into(), kubelet.into(), "--coredns".into(), programs::coredns()?.into()])
 }
 
 /// `cargo xtask agent-upgrade`.
 pub fn upgrade(arguments: &[String]) -> Result<()> {
     ensure!(preflight::is_root(), "the reference cluster needs root");
-    run_in_cluster(&["upgrade".into()], arguments)
+    run_in_cluster(Profile::Release, &["upgrade".into()], arguments)
 }
 
-fn run_in_cluster(words: &[OsString], arguments: &[String]) -> Result<()> {
+fn run_in_cluster(profile: Profile, words: &[OsString], arguments: &[String]) -> Result<()> {
     build::install_missing(Need::Cluster)?;
-    let xebec = build::xebec(Profile::Release)?;
+    let xebec = build::xebec(profile)?;
 
     // Not optimised: it mostly waits.
     build::run_visibly(&mut build::cargo(&["build", "--package=xebec-parity-node"])?)?;
