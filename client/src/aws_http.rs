@@ -53,6 +53,7 @@ impl AwsHttp {
         let path = variable(CA_BUNDLE);
         let unusable = |reason: String| AwsHttpError::Bundle { path: path.clone().unwrap_or_default(), reason };
         let bundle = path.as_ref().map(std::fs::read).transpose().map_err(|error| unusable(error.to_string()))?;
+        // As in Go, a file that is missing or has no certificate adds none.
         let of_system = variable(SYSTEM_BUNDLE).and_then(|path| std::fs::read(path).ok());
         let of_system = of_system.filter(|pem| String::from_utf8_lossy(pem).contains("BEGIN CERTIFICATE"));
         let bundles: Vec<_> = bundle.into_iter().chain(of_system).collect();

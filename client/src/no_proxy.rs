@@ -47,6 +47,7 @@ mod tests {
         {
             assert!(list.exempts(host, 443), "{host}");
         }
+        assert!(list.exempts("127.0.0.1", 443));
         for host in ["xa.test", "b.test", "d.test", "192.0.2.200"] {
             assert!(!list.exempts(host, 443), "{host}");
         }

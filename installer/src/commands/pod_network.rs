@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, Node};
 use kube::api::{Api, ListParams, Patch, PatchParams};
 use serde_json::json;
 use xebec_api::typed::pod_network::{AUTO, CONFIG_MAP, MODE_KEY, NAMESPACE, VXLAN};
+use xebec_node_core::pod_network::chooses_vxlan;
 
 use crate::machine::Machine;
 
@@ -58,9 +59,7 @@ pub(super) async fn choose_for_new_cluster(machine: &Machine) -> Result<()> {
 
 /// The mode as the nodes read it.
 async fn read(maps: &Api<ConfigMap>) -> Result<Option<&'static str>> {
-    let Some(map) = maps.get_opt(CONFIG_MAP).await? else { return Ok(None) };
-    let is_auto = map.data.as_ref().and_then(|data| data.get(MODE_KEY)).is_some_and(|mode| mode == AUTO);
-    Ok(Some(if is_auto { AUTO } else { VXLAN }))
+    Ok(maps.get_opt(CONFIG_MAP).await?.map(|map| if chooses_vxlan(&map) { VXLAN } else { AUTO }))
 }
 
 async fn record(maps: &Api<ConfigMap>, mode: Mode) -> Result<()> {

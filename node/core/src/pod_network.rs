@@ -7,15 +7,18 @@ use std::{
 };
 
 use ipnet::IpNet;
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{ConfigMap, Node};
 use xebec_api::typed::pod_cidr;
+use xebec_api::typed::pod_network::{AUTO, MODE_KEY};
 
 /// The VXLAN device.
 pub const DEVICE: &str = "xebec-vxlan";
 /// The protocol number of our routes (`ip route list proto 88`); numbers from 64 on are free for anyone.
 pub const PROTOCOL: &str = "88";
 /// Linux's default UDP port of VXLAN, as flannel and Cilium use it.
-const PORT: u16 = 8472;
+pub const PORT: u16 = 8472;
+/// The VXLAN network identifier.
+pub const NETWORK_ID: u32 = 1;
 
 /// `--pod-network`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,7 +113,7 @@ fn mac(node: IpAddr) -> String {
 /// The `ip` command that creates the VXLAN device on the interface that has the node's address.
 pub fn create_device(own: IpAddr, interface: &str) -> String {
     format!(
-        "link add {DEVICE} address {} type vxlan id 1 local {own} dev {interface} dstport {PORT} nolearning\n",
+        "link add {DEVICE} address {} type vxlan id {NETWORK_ID} local {own} dev {interface} dstport {PORT} nolearning\n",
         mac(own)
     )
 }
@@ -157,6 +160,11 @@ pub fn commands(
     }
 
     (ip, bridge)
+}
+
+/// Whether the ConfigMap with the cluster's choice says VXLAN. Routes fail on many networks, so a misspelt mode does not choose them.
+pub fn chooses_vxlan(choice: &ConfigMap) -> bool {
+    choice.data.as_ref().and_then(|data| data.get(MODE_KEY)).is_none_or(|mode| mode != AUTO)
 }
 
 /// The ranges whose tunnel lacks an entry. The texts are what `ip neigh show` and `bridge fdb show` print for the device.

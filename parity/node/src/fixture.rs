@@ -38,14 +38,24 @@ pub(crate) fn is_ready(object: &Value) -> bool {
 }
 
 /// Repeats `attempt` until it succeeds.
-pub(crate) async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+pub(crate) async fn until<T>(what: &str, attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+    until_within(what, WAIT_MAX, POLL, attempt).await
+}
+
+/// As [`until`], with another limit, and another pause between two attempts.
+pub(crate) async fn until_within<T>(
+    what: &str,
+    limit: Duration,
+    pause: Duration,
+    mut attempt: impl AsyncFnMut() -> Result<T>,
+) -> Result<T> {
     let started = Instant::now();
     loop {
         let result = attempt().await;
-        if result.is_ok() || started.elapsed() > WAIT_MAX {
-            return result.with_context(|| format!("waited {WAIT_MAX:?} for {what}"));
+        if result.is_ok() || started.elapsed() > limit {
+            return result.with_context(|| format!("waited {limit:?} for {what}"));
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(pause).await;
     }
 }
 

@@ -8,6 +8,7 @@ use anyhow::{Result, bail};
 use ipnet::{IpNet, Ipv4Net};
 use serde_json::Value;
 use xebec_machine::shell;
+use xebec_node_core::pod_network::PORT as VXLAN_PORT;
 
 use super::probe::{self, LINKS, Reachability};
 use crate::machine::Machine;
@@ -16,8 +17,6 @@ use crate::machine::Machine;
 const AGENT_CHAIN: &str = "XEBEC-FORWARD";
 /// A node's TCP ports for the masters and for load balancers, which may be on any subnet.
 const TCP_PORTS: [u16; 2] = [10250, 10256];
-/// Any host that reaches this UDP port can send packets as any pod.
-const VXLAN_PORT: u16 = 8472;
 
 pub(super) fn check(machine: &Machine) -> Result<()> {
     let cluster = &machine.config.cluster;

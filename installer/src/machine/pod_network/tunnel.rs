@@ -8,13 +8,9 @@ use std::{
 use anyhow::{Result, bail, ensure};
 use serde_json::Value;
 use xebec_machine::shell;
-use xebec_node_core::pod_network::DEVICE;
+use xebec_node_core::pod_network::{DEVICE, NETWORK_ID, PORT};
 
 use crate::machine::Machine;
-
-/// The agent's, and also flannel's and Cilium's.
-const PORT: u16 = 8472;
-const NETWORK_ID: u64 = 1;
 
 /// Another plugin's device outlives that plugin until a reboot, also after `kubeadm reset`.
 pub(super) fn check(machine: &Machine) -> Result<()> {

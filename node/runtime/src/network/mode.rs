@@ -3,9 +3,9 @@
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Api;
 use tokio_util::sync::CancellationToken;
-use xebec_api::typed::pod_network::{AUTO, CONFIG_MAP, MODE_KEY, NAMESPACE};
+use xebec_api::typed::pod_network::{CONFIG_MAP, NAMESPACE};
 use xebec_client::{Cache, ObjectKey};
-use xebec_node_core::pod_network::Mode;
+use xebec_node_core::pod_network::{Mode, chooses_vxlan};
 
 /// The ConfigMap with the cluster's choice. Only a node with `auto` watches it.
 pub(crate) fn watch(own: Mode, client: kube::Client, stop: CancellationToken) -> Cache<ConfigMap> {
@@ -16,16 +16,14 @@ pub(crate) fn watch(own: Mode, client: kube::Client, stop: CancellationToken) ->
 }
 
 pub(crate) fn effective(own: Mode, choice: &Cache<ConfigMap>) -> Mode {
-    let Some(recorded) = choice.get(&ObjectKey::new(NAMESPACE, CONFIG_MAP)) else { return own };
-
-    // Routes fail on many networks, so a misspelt mode does not choose them.
-    let mode = recorded.data.as_ref().and_then(|data| data.get(MODE_KEY));
-    if own == Mode::Auto && mode.is_none_or(|mode| mode != AUTO) { Mode::Vxlan } else { own }
+    let is_vxlan = choice.get(&ObjectKey::new(NAMESPACE, CONFIG_MAP)).is_some_and(|map| chooses_vxlan(&map));
+    if own == Mode::Auto && is_vxlan { Mode::Vxlan } else { own }
 }
 
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use xebec_api::typed::pod_network::{AUTO, MODE_KEY};
 
     use super::*;
 

@@ -10,12 +10,9 @@ mod services;
 mod side;
 mod table;
 
-use std::{
-    path::PathBuf,
-    time::{Duration, Instant},
-};
+use std::{path::PathBuf, time::Duration};
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use futures::{StreamExt as _, TryStreamExt as _};
 use serde_json::Value;
 use xebec_cluster::Cluster;
@@ -23,6 +20,7 @@ use xebec_cluster::Cluster;
 use self::{side::Side, table::Table};
 use crate::{
     api::Api,
+    fixture,
     node::Node,
     node_status,
     stock::{self, Purpose},
@@ -94,13 +92,6 @@ async fn apply_all(api: &Api, objects: impl Iterator<Item = Value>) -> Result<()
 }
 
 /// Repeats `attempt` after each `pause` until it succeeds.
-async fn until(what: &str, pause: Duration, mut attempt: impl AsyncFnMut() -> Result<()>) -> Result<()> {
-    let started = Instant::now();
-    loop {
-        let result = attempt().await;
-        if result.is_ok() || started.elapsed() > WAIT_MAX {
-            return result.with_context(|| format!("waited {WAIT_MAX:?} for {what}"));
-        }
-        tokio::time::sleep(pause).await;
-    }
+async fn until(what: &str, pause: Duration, attempt: impl AsyncFnMut() -> Result<()>) -> Result<()> {
+    fixture::until_within(what, WAIT_MAX, pause, attempt).await
 }
