@@ -269,8 +269,21 @@ impl Tree {
     }
 
     fn drop_if_gone(&mut self, number: u64) {
-        if number != ROOT && self.inodes.get(&number).is_some_and(Inode::is_gone) {
-            self.inodes.remove(&number);
+        let mut candidates = vec![number];
+        while let Some(number) = candidates.pop() {
+            if number == ROOT || !self.inodes.get(&number).is_some_and(Inode::is_gone) {
+                continue;
+            }
+
+            // No power loss can bring this directory back, so its durable names keep no file either.
+            if let Some(Inode { kind: Kind::Directory { synced, .. }, .. }) = self.inodes.remove(&number) {
+                for below in synced.into_values() {
+                    if let Some(inode) = self.inodes.get_mut(&below) {
+                        inode.synced_links = inode.synced_links.saturating_sub(1);
+                        candidates.push(below);
+                    }
+                }
+            }
         }
     }
 }
@@ -368,6 +381,20 @@ mod tests {
         shelf.0.sync_names(right).unwrap();
         shelf.0.lose_names();
         assert_eq!((shelf.names(left), shelf.names(right)), (vec![], vec!["b".to_owned()]));
+    }
+
+    #[test]
+    fn the_files_of_a_removed_directory_are_freed_once_its_removal_is_synced() {
+        let mut shelf = Shelf::new();
+        let below = shelf.directory(ROOT, "d");
+        shelf.file(below, "x");
+        shelf.0.sync_all_names().unwrap();
+
+        shelf.0.remove(below, OsStr::new("x"), false).unwrap();
+        shelf.0.remove(ROOT, OsStr::new("d"), true).unwrap();
+        assert_eq!(shelf.0.contents().count(), 1, "a power loss would bring it back");
+        shelf.0.sync_names(ROOT).unwrap();
+        assert_eq!(shelf.0.contents().count(), 0);
     }
 
     #[test]
