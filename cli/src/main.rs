@@ -1,5 +1,8 @@
 //! `xebec`: every component of the cluster in one binary.
 
+use tikv_jemalloc_ctl::{epoch, stats};
+use xebec_metrics::allocator;
+
 /// jemalloc, for RocksDB too: glibc's allocator took a fifth of the store's CPU time under load, and kept freed memory (ADR
 /// 0011).
 #[global_allocator]
@@ -16,5 +19,18 @@ const _: () =
     assert!(cfg!(debug_assertions) || !xebec_failpoints::ARE_COMPILED_IN, "built with the feature failpoints");
 
 fn main() {
+    allocator::set_source(allocator_statistics);
     xebec_cli::main();
+}
+
+fn allocator_statistics() -> Option<allocator::Statistics> {
+    // jemalloc reports the statistics of its last epoch.
+    epoch::advance().ok()?;
+
+    Some(allocator::Statistics {
+        allocated: stats::allocated::read().ok()?,
+        active: stats::active::read().ok()?,
+        metadata: stats::metadata::read().ok()?,
+        resident: stats::resident::read().ok()?,
+    })
 }

@@ -4,6 +4,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod allocator;
 mod family;
 pub mod process;
 pub mod text;

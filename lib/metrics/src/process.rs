@@ -1,4 +1,4 @@
-//! The `process_*` metrics, as Prometheus client libraries report them.
+//! The `process_*` metrics, as Prometheus client libraries report them, and the allocator's.
 
 use std::fs;
 
@@ -48,7 +48,8 @@ pub fn samples() -> Vec<(&'static str, &'static str, f64)> {
         ),
         ("process_max_fds", "Maximum number of open file descriptors.", limit("Max open files")),
     ];
-    all.into_iter().filter_map(|(name, help, value)| Some((name, help, value?))).collect()
+    let available = all.into_iter().filter_map(|(name, help, value)| Some((name, help, value?)));
+    available.chain(crate::allocator::samples()).collect()
 }
 
 pub(crate) fn encode() -> String {

@@ -58,6 +58,8 @@ pub enum Phase {
     Job,
     /// The leading master is killed five times, and restarted
     Takeover,
+    /// A search of the journal, a snapshot, its restore, and a restart of the leading master
+    Maintenance,
     /// 1,500 clients write for a minute
     Overload,
     /// Lease renewals saturate the masters while 100 pods start

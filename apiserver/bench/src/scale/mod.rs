@@ -9,6 +9,7 @@ mod heartbeats;
 mod job;
 mod latencies;
 mod levelling;
+mod maintenance;
 mod masters;
 pub mod neighbors;
 mod observer;
@@ -119,6 +120,9 @@ impl Benchmark<'_> {
 
     async fn run_phases(&self, cluster: &mut Cluster, nodes: usize, phases: &[Phase]) -> Result<Vec<Figure>> {
         let workload = self.flags.workload;
+        if phases.contains(&Phase::Maintenance) {
+            maintenance::prepare(cluster).await?;
+        }
         if phases.contains(&Phase::Pods) {
             cost::measure(cluster, workload, nodes, Duration::from_secs(self.flags.idle_seconds)).await?;
         }
@@ -131,6 +135,9 @@ impl Benchmark<'_> {
                 workload.deploy(cluster, "standing", workload.deployments(nodes), REPLICAS).await?;
             }
             takeover::measure(cluster).await?;
+        }
+        if phases.contains(&Phase::Maintenance) {
+            maintenance::measure(cluster, self.xebec).await?;
         }
         if phases.contains(&Phase::Overload) {
             faults::overload(cluster).await?;
