@@ -64,6 +64,10 @@ pub fn packaged_binary() -> Result<PathBuf> {
     Ok(root.join("usr/bin/xebec"))
 }
 
+pub fn packages_dir() -> PathBuf {
+    build::target_dir().join("packages")
+}
+
 fn build_packages(architecture: Architecture, is_portable: bool) -> Result<Packages> {
     // All before the build, which takes half an hour.
     if is_portable {
@@ -81,7 +85,7 @@ fn build_packages(architecture: Architecture, is_portable: bool) -> Result<Packa
         eprintln!("the packages need {}", linkage.debian_dependencies());
     }
 
-    let dir = build::target_dir().join("packages");
+    let dir = packages_dir();
     let Packages { deb, tarball } = package_for(architecture, &binary, &dir)?;
     println!("{}\n{}", deb.display(), tarball.display());
     if shell::find_program("rpmbuild").is_some() {

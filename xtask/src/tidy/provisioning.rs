@@ -7,8 +7,9 @@ use crate::build;
 const YAML_RULES: &str =
     "{extends: default, rules: {line-length: {max: 120}, document-start: disable, comments: disable}}";
 /// The program, which is also its package, its flags, and what it checks.
-const LINTERS: [(&str, &[&str], &str); 4] = [
+const LINTERS: [(&str, &[&str], &str); 5] = [
     ("shellcheck", &[], "installer/install.sh"),
+    ("shellcheck", &[], ".github/verify-release"),
     ("shellcheck", &["--shell=sh"], "cluster/src/enter-node.sh"),
     ("shellcheck", &["--shell=sh"], "xtask/src/scenarios/upgrade-files.sh"),
     ("yamllint", &["--strict", "-d", YAML_RULES], "examples/unattended"),

@@ -1,5 +1,7 @@
 //! `cargo xtask release-check`: everything that CI leaves out, on the package's binary (`docs/testing/release-check.md`).
 
+mod publication;
+
 use std::{
     env,
     fs::{self, File},
@@ -18,9 +20,10 @@ use crate::{
     conformance::oci::digest,
     dist, profile,
 };
+use publication::Publication;
 
 /// Each step's name and its arguments to xtask; the short ones first. `PREVIOUS`, `THIS` and `OUT` stand for paths.
-const STEPS: [(&str, &str); 45] = [
+const STEPS: [(&str, &str); 46] = [
     ("tutorial", "tutorial"),
     ("ingress", "ingress"),
     ("networks", "networks"),
@@ -49,7 +52,8 @@ const STEPS: [(&str, &str); 45] = [
     ("chaos-installed", "chaos --installed --time 10m --out OUT"),
     ("chaos-data", "chaos --data --time 5m --out OUT"),
     ("failover", "bench failover --against PREVIOUS --turns 1 --out OUT"),
-    ("scale", "bench scale --nodes 100 --no-stock --against PREVIOUS --phases pods,job,takeover,failover"),
+    ("scale", "bench scale --nodes 100 --no-stock --against PREVIOUS --phases pods,job,takeover,maintenance,failover"),
+    ("node", "bench node --pods 20 --services 1000 --peers 500 --seconds 15"),
     ("neighbors", "bench neighbors --large-objects 50 --small-objects 10000 --informers 200 --memory-mib 2048"),
     ("matrix", "matrix --out OUT"),
     ("matrix-installed", "matrix --installed --out OUT"),
@@ -97,7 +101,7 @@ pub fn run(flags: &Flags) -> Result<()> {
     ensure!(preflight::is_root(), "the steps run real containers, which needs root");
 
     build::install_missing(Need::Cluster)?;
-    let results = Results::open(&binary()?)?;
+    let (results, publication) = prepare()?;
     eprintln!("logs and results: {}", results.dir.display());
 
     let xtask = env::current_exe()?;
@@ -119,16 +123,29 @@ pub fn run(flags: &Flags) -> Result<()> {
     let failed: Vec<_> =
         STEPS.iter().map(|(name, _)| *name).filter(|name| is_selected(name) && !results.has_passed(name)).collect();
     ensure!(failed.is_empty(), "failed: {}; the logs are in {}", failed.join(", "), results.dir.display());
+
+    if STEPS.iter().all(|(name, _)| results.has_passed(name)) {
+        match publication {
+            Some(publication) => {
+                publication.write_tag_message(&results.dir)?;
+                println!("publish `packages` with `tag-message`, both in {}", results.dir.display());
+            }
+            None => println!("there is nothing to publish: that needs a new package of a checkout without changes"),
+        }
+    }
     Ok(())
 }
 
-fn binary() -> Result<PathBuf> {
+fn prepare() -> Result<(Results, Option<Publication>)> {
     if let Some(binary) = env::var_os("XEBEC_BINARY") {
         eprintln!("checking $XEBEC_BINARY instead of a new package");
-        return Ok(binary.into());
+        return Ok((Results::open(Path::new(&binary))?, None));
     }
+
     profile::require_fresh()?;
-    dist::packaged_binary()
+    let results = Results::open(&dist::packaged_binary()?)?;
+    let publication = Publication::keep(&build::root(), &dist::packages_dir(), &results.dir)?;
+    Ok((results, publication))
 }
 
 impl Results {
