@@ -69,8 +69,9 @@ fn pods_reach_each_other(master: &Master) -> Result<()> {
     master.kubectl(&["expose", "pod/server", "--port=80"], "")?;
 
     master.expect_in("client", "timeout 20 wget -qO- server", "started")?;
-    master.expect_in("client", "cat /sys/class/net/eth0/mtu", "1400")?;
-    println!("a pod reaches another by its Service's name, and has the uplink's MTU");
+    // A new cluster uses VXLAN, which takes 50 bytes.
+    master.expect_in("client", "cat /sys/class/net/eth0/mtu", "1350")?;
+    println!("a pod reaches another by its Service's name, and its packets fit the uplink's MTU");
     Ok(())
 }
 
