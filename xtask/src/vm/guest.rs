@@ -20,6 +20,8 @@ const BOOT_MAX: Duration = Duration::from_secs(600);
 /// Without the hardening that is slow to emulate.
 const KERNEL_ARGUMENTS: &str =
     "root=/dev/vda rw console=ttyS0 mitigations=off init_on_alloc=0 norandmaps audit=0 lsm=capability,apparmor";
+/// Seconds for which a script may be silent. A machine that has crashed never closes the connection.
+const SILENCE_MAX: &str = "900";
 const TAP: &str = "xebec-vm";
 /// The last line of a script's output if it succeeded.
 const SUCCESS: &str = "script succeeded";
@@ -27,6 +29,7 @@ const SUCCESS: &str = "script succeeded";
 /// The machine; it is powered off when this is dropped.
 pub struct Guest {
     address: &'static str,
+    console: PathBuf,
     _processes: [Background; 2],
 }
 
@@ -57,9 +60,10 @@ impl Guest {
         qemu.args(["-drive", &format!("file={},format=raw,if=virtio,cache=unsafe", image.display())]);
         qemu.args(["-nic", &format!("tap,ifname={TAP},script=no,downscript=no,model=virtio-net-pci")]);
         qemu.args(["-serial", &format!("file:{}", console.display())]);
-        let guest = Self { address, _processes: [Background(qemu.spawn().context("failed to start QEMU")?), dns] };
+        let qemu = Background(qemu.spawn().context("failed to start QEMU")?);
 
         let booted = format!("the machine has booted (see {})", console.display());
+        let guest = Self { address, console, _processes: [qemu, dns] };
         wait::until(&booted, BOOT_MAX, || {
             guest.run("systemctl is-active containerd; systemctl is-active systemd-resolved")
         })?;
@@ -69,11 +73,17 @@ impl Guest {
     /// Runs a shell script as root, and returns its output and errors.
     pub fn run(&self, script: &str) -> Result<String> {
         let input = format!("set -e\n{script}\necho {SUCCESS}\n");
-        let output = IsolatedCluster::output(Path::new("nc.openbsd"), &["-N", self.address, SHELL_PORT], &input)?;
+        let arguments = ["-N", "-w", SILENCE_MAX, self.address, SHELL_PORT];
+        let output = IsolatedCluster::output(Path::new("nc.openbsd"), &arguments, &input)?;
         match output.trim_end().strip_suffix(SUCCESS) {
             Some(output) => Ok(output.trim().to_owned()),
+            None if self.has_panicked() => bail!("the machine's kernel has panicked; see {}", self.console.display()),
             None => bail!("a script failed in the machine: {output}"),
         }
+    }
+
+    fn has_panicked(&self) -> bool {
+        fs::read(&self.console).is_ok_and(|console| String::from_utf8_lossy(&console).contains("Kernel panic"))
     }
 
     /// Copies the machine's journal to `path`, for a failed run.

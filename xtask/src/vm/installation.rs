@@ -26,11 +26,12 @@ pub fn run(guest: &Guest) -> Result<()> {
     println!("systemd restarted the killed master and node");
 
     renews_certificates(guest)?;
-    guest.run("xebec reset --yes 2>&1")?;
+    // Otherwise the last master's store would be moved aside.
+    guest.run("xebec reset --yes --purge 2>&1")?;
     let left = guest
         .run("set +e; ls -d /etc/xebec /var/lib/xebec /etc/systemd/system/*/xebec* 2>/dev/null; pgrep -a xebec")?;
     ensure!(left.is_empty(), "reset left {left}");
-    println!("`xebec reset` left nothing");
+    println!("`xebec reset --purge` left nothing");
     Ok(())
 }
 
