@@ -37,3 +37,19 @@ pub(crate) fn samples() -> Vec<(&'static str, &'static str, f64)> {
     ];
     all.map(|(name, help, bytes)| (name, help, bytes as f64)).into()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_statistic_is_a_gauge_of_the_process() {
+        set_source(|| Some(Statistics { allocated: 1, active: 2, metadata: 3, resident: 4 }));
+
+        let text = crate::encode(&[]);
+        for (name, value) in [("allocated", 1), ("active", 2), ("metadata", 3), ("resident", 4)] {
+            let expected = format!("# TYPE jemalloc_{name}_bytes gauge\njemalloc_{name}_bytes {value}\n");
+            assert!(text.contains(&expected), "{text}");
+        }
+    }
+}
