@@ -22,7 +22,7 @@ use crate::{
     api::Api,
     compare::side::Programs,
     credentials::{Credentials, connect},
-    processes::{Process, command},
+    processes::{Process, command, settle},
     version,
 };
 
@@ -36,6 +36,8 @@ pub const PING_TIMEOUT: Duration = Duration::from_secs(10);
 const NODES_PER_PROCESS: usize = 1000;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// Time for a restarted master to fill its caches. It ends earlier once the master is idle.
+const WARM_UP_MAX: Duration = Duration::from_secs(60);
 /// The Leases of the elections.
 const LEADERSHIPS: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];
 
@@ -231,5 +233,10 @@ impl Cluster {
     pub async fn restart(&mut self, master: usize) -> Result<()> {
         self.masters[master].start(&self.dir)?;
         self.connect_to(master).await?.until_ready().await
+    }
+
+    /// Lets a restarted master fill its caches, so that the next measurement does not pay for that.
+    pub async fn until_warm(&self, master: usize) -> Result<()> {
+        settle(&self.masters[master].processes, WARM_UP_MAX).await
     }
 }

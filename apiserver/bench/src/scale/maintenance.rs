@@ -1,10 +1,6 @@
 //! The phase `maintenance`: what an operator waits for in a cluster of this size.
 
-use std::{
-    fs,
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::{fs, path::Path, time::Instant};
 
 use anyhow::{Result, ensure};
 use serde_json::json;
@@ -17,11 +13,8 @@ use super::{
 use crate::{
     api::{MERGE, until},
     objects::named,
-    processes::settle,
 };
 
-/// Time for a restarted master to fill its caches. It ends earlier once the master is idle.
-const WARM_UP_MAX: Duration = Duration::from_secs(60);
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const MARKER: &str = "before-the-pods";
 
@@ -51,7 +44,7 @@ async fn find_change(cluster: &Cluster, xebec: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The store's snapshot is the only part of a backup that grows with the cluster.
+/// These masters are not installed, so the store's snapshot stands for a backup.
 async fn back_up_and_restore(cluster: &Cluster, xebec: &Path) -> Result<()> {
     let scratch = cluster.masters[0].data_dir.with_file_name("maintenance");
     fs::create_dir(&scratch)?;
@@ -80,7 +73,7 @@ async fn restart_leader(cluster: &mut Cluster) -> Result<()> {
     cluster.restart(leader).await?;
     cluster.record("It starts and is ready, s", starting.elapsed().as_secs_f64());
 
-    settle(&cluster.masters[leader].processes, WARM_UP_MAX).await?;
+    cluster.until_warm(leader).await?;
     cluster.until_pods_are_ready().await
 }
 

@@ -9,15 +9,12 @@ use super::cluster::{Cluster, STALL_MAX};
 use crate::{
     api::{Api, MERGE},
     objects::{deployment, small_template},
-    processes::settle,
 };
 
 /// The table has their median.
 const KILLS: usize = 5;
 /// Short beside the figure that is measured.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Time for a restarted master to fill its caches. It ends earlier once the master is idle.
-const WARM_UP_MAX: Duration = Duration::from_secs(60);
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 const NAME: &str = "takeover";
 
@@ -39,7 +36,7 @@ pub async fn measure(cluster: &mut Cluster) -> Result<()> {
         cluster.record("`kill -9` of the leading master to the next reconcile, s", killed.elapsed().as_secs_f64());
 
         cluster.restart(leader).await?;
-        settle(&cluster.masters[leader].processes, WARM_UP_MAX).await?;
+        cluster.until_warm(leader).await?;
     }
     cluster.until_pods_are_ready().await
 }
