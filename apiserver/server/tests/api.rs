@@ -455,7 +455,7 @@ async fn events_are_selected_in_both_groups_whichever_is_asked_first() {
     let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
     // Both groups share a cache; the first to ask opens it.
-    assert_eq!(api.get("/apis/events.k8s.io/v1/events?resourceVersion=0").await.0, StatusCode::OK);
+    assert_eq!(api.get("/apis/events.k8s.io/v1/events?resourceVersion=1").await.0, StatusCode::OK);
     let event = json!({"apiVersion": "v1", "kind": "Event", "metadata": {"name": "e"}, "reason": "Started",
         "involvedObject": {"kind": "Pod", "name": "p", "namespace": "default"}, "reportingComponent": "kubelet"});
     let (_, created) = api.post("/api/v1/namespaces/default/events", &event).await;

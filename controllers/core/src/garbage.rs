@@ -74,7 +74,8 @@ impl Item {
 /// The dependency graph of all known objects.
 #[derive(Debug, Default)]
 pub struct Graph {
-    items: HashMap<String, Item>,
+    /// Boxed, since up to half of a table's slots are empty.
+    items: HashMap<String, Box<Item>>,
     dependents: HashMap<String, BTreeSet<String>>,
     /// Owners whose deletion was seen, for as long as they have dependents.
     deleted: BTreeSet<String>,
@@ -84,7 +85,7 @@ impl Graph {
     /// The object with that UID.
     #[must_use]
     pub fn get(&self, uid: &str) -> Option<&Item> {
-        self.items.get(uid)
+        self.items.get(uid).map(Box::as_ref)
     }
 
     /// Records an object's state. Returns the UIDs to reconcile.
@@ -115,7 +116,7 @@ impl Graph {
             wake.push(uid.clone());
         }
 
-        self.items.insert(uid, item);
+        self.items.insert(uid, Box::new(item));
         wake
     }
 
@@ -195,7 +196,7 @@ impl Graph {
     }
 
     fn dependents_of(&self, uid: &str) -> impl Iterator<Item = &Item> {
-        self.dependents.get(uid).into_iter().flatten().filter_map(|uid| self.items.get(uid))
+        self.dependents.get(uid).into_iter().flatten().filter_map(|uid| self.get(uid))
     }
 
     /// The object's owners that are not in the graph, and need a live read. An object that is being deleted has none:

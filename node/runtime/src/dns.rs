@@ -29,13 +29,12 @@ use xebec_node_core::dns::Records;
 pub use self::forward::StubDomain;
 pub(crate) use self::forward::Upstreams;
 use crate::routes;
+use crate::service_slices::{ServiceSlices, service_of};
 
 /// The port of cluster DNS and of its upstreams.
 pub(crate) const PORT: u16 = 53;
 /// Time that the first queries wait in the socket for the caches; resolvers give up at once on SERVFAIL.
 const SYNC_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(3);
-/// The label that ties a slice to its Service.
-const SERVICE_LABEL: &str = "kubernetes.io/service-name";
 
 /// The server's settings.
 #[derive(Clone, Debug)]
@@ -145,27 +144,19 @@ fn follow(records: &Arc<RwLock<Records>>, services: &Cache<Service>, slices: &Ca
     let rebuild = {
         let records = records.clone();
         let services = services.clone();
-        let slices = slices.clone();
+        let slices = ServiceSlices::new(slices);
         move |key: &ObjectKey| {
             let mut records = records.write();
             let Some(service) = services.get(key) else { return records.remove(&key.namespace, &key.name) };
-            let all = slices.namespace(&key.namespace);
-            let own = all.iter().map(AsRef::as_ref).filter(|slice| service_of(slice) == Some(key.name.as_str()));
-            records.set(&service, own);
+            records.set(&service, slices.of(key).iter().map(AsRef::as_ref));
         }
     };
 
     let of_service = rebuild.clone();
     services.on_change(move |change| of_service(&change.key));
     slices.on_change(move |change| {
-        for slice in [&change.old, &change.new].into_iter().flatten() {
-            if let Some(name) = service_of(slice) {
-                rebuild(&ObjectKey::new(change.key.namespace.clone(), name));
-            }
+        for service in [&change.old, &change.new].into_iter().flatten().filter_map(|slice| service_of(slice)) {
+            rebuild(&service);
         }
     });
-}
-
-fn service_of(slice: &EndpointSlice) -> Option<&str> {
-    slice.metadata.labels.as_ref()?.get(SERVICE_LABEL).map(String::as_str)
 }

@@ -68,6 +68,7 @@ mod run;
 pub mod runtime;
 mod runtime_report;
 mod server;
+mod service_slices;
 mod shutdown;
 mod slices;
 mod stats;

@@ -23,7 +23,7 @@ const ENTRY_BYTES: u64 = 64;
 /// A hit saves about the same time for a record of any size. So a record above this size counts several times, and the cache
 /// of a Kubernetes cluster, whose pods and Events are soon never written again, stays at a part of its limit.
 const SMALL_RECORD_BYTES_MAX: u64 = 512;
-const LARGE_RECORD_WEIGHT: u64 = 3;
+const LARGE_RECORD_WEIGHT: u64 = 6;
 
 /// The share of records that were used again. The rest must hold a new pod until its next write.
 const HOT_SHARE: f64 = 0.75;

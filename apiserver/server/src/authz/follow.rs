@@ -127,7 +127,7 @@ fn grants_the_same(old: Option<&Entry>, new: &Entry) -> bool {
     let Some(old) = old.filter(|old| old.field(NODE_NAME).is_some()) else { return new.field(NODE_NAME).is_none() };
 
     let encoded = old.known_protobuf().zip(new.known_protobuf());
-    encoded.is_some_and(|(old, new)| POD_FIELDS.iter().all(|path| codec::is_same_at(old, new, path)))
+    encoded.is_some_and(|(old, new)| POD_FIELDS.iter().all(|path| codec::is_same_at(&old, &new, path)))
 }
 
 /// Pods change often, so only what the node authorizer reads of them is decoded.

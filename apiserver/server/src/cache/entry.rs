@@ -1,6 +1,7 @@
 //! A cached object, and a change of one.
 
 use super::conversion::Conversions;
+use super::packed::Packed;
 use super::recent_json::RECENT_JSON;
 use super::{IndexKey, NODE_NAME};
 use crate::json::to_json;
@@ -48,7 +49,7 @@ pub struct Entry {
 #[derive(Debug)]
 enum Body {
     /// The envelope is known to be readable. Its JSON lives as long as [`RECENT_JSON`] keeps it.
-    Protobuf { envelope: Bytes, json: Mutex<Weak<Bytes>> },
+    Protobuf { envelope: Packed, json: Mutex<Weak<Bytes>> },
     /// The envelope is made when first asked for; `None` inside: the object has none.
     Json { json: Bytes, envelope: OnceLock<Option<Bytes>> },
 }
@@ -70,6 +71,10 @@ impl Entry {
         };
         let node_name = codec::decode_at(&envelope, &["spec", "nodeName"])?;
 
+        let envelope = match template_of(&envelope)? {
+            Some(template) => Packed::of_template(&template, envelope),
+            None => Packed::Plain(envelope),
+        };
         let body = Body::Protobuf { envelope, json: Mutex::default() };
         Ok(Self::of_body(revision, shared(labels), node_name.as_str(), body))
     }
@@ -110,7 +115,7 @@ impl Entry {
         }
 
         let decode = || {
-            let envelope = self.known_protobuf()?;
+            let envelope = &self.known_protobuf()?;
             let gvk = codec::decode_envelope(envelope).ok()?.gvk().ok()?;
             let outline = if gvk.kind == "PersistentVolume" {
                 // Its source is an inline field, which an outline omits.
@@ -137,7 +142,7 @@ impl Entry {
             return Bytes::clone(&json);
         }
 
-        let json = codec::protobuf_to_json(envelope).unwrap_or_else(|| to_json(&self.value()));
+        let json = codec::protobuf_to_json(&envelope.bytes()).unwrap_or_else(|| to_json(&self.value()));
         let json = Bytes::from(json.into_boxed_slice());
         let kept = Arc::new(json.clone());
         *recent = Arc::downgrade(&kept);
@@ -156,7 +161,7 @@ impl Entry {
         // All kinds have their metadata in the same field, and a decoder skips the fields that its type lacks.
         let partial = self.known_protobuf().and_then(|envelope| {
             let gvk = xebec_api::GroupVersionKind::new("meta.k8s.io", "v1", "PartialObjectMetadata");
-            codec::protobuf_to_json(&codec::wrap(&gvk, codec::decode_envelope(envelope).ok()?.raw))
+            codec::protobuf_to_json(&codec::wrap(&gvk, codec::decode_envelope(&envelope).ok()?.raw))
         });
         let json = partial.map_or_else(|| self.json(), Bytes::from);
         serde_json::from_slice::<Object<'_>>(&json).map_or("{}", |object| object.metadata.get()).to_owned()
@@ -164,7 +169,7 @@ impl Entry {
 
     /// What `decode` reads of the object's protobuf; the whole object if it has none, or if that fails.
     pub fn partial_value(&self, decode: impl FnOnce(&[u8]) -> Result<Value, codec::Error>) -> Value {
-        self.known_protobuf().and_then(|bytes| decode(bytes).ok()).unwrap_or_else(|| self.value())
+        self.known_protobuf().and_then(|bytes| decode(&bytes).ok()).unwrap_or_else(|| self.value())
     }
 
     /// At least the scalars of the object's first two levels.
@@ -185,7 +190,7 @@ impl Entry {
         match &self.body {
             Body::Json { json, .. } => codec::decode_stored_json(json).unwrap_or(Value::Null),
             Body::Protobuf { envelope, .. } => {
-                let mut object = codec::decode_any(envelope).unwrap_or(Value::Null);
+                let mut object = codec::decode_any(&envelope.bytes()).unwrap_or(Value::Null);
                 meta::remove(&mut object, &["apiVersion"]);
                 meta::remove(&mut object, &["kind"]);
                 object
@@ -194,17 +199,17 @@ impl Entry {
     }
 
     /// The object in protobuf, if that needs no encoding.
-    pub fn known_protobuf(&self) -> Option<&Bytes> {
+    pub fn known_protobuf(&self) -> Option<Bytes> {
         match &self.body {
-            Body::Protobuf { envelope, .. } => Some(envelope),
-            Body::Json { envelope, .. } => envelope.get()?.as_ref(),
+            Body::Protobuf { envelope, .. } => Some(envelope.bytes()),
+            Body::Json { envelope, .. } => envelope.get()?.clone(),
         }
     }
 
     /// The object in protobuf, encoded by `encode` the first time.
     pub fn protobuf(&self, encode: impl FnOnce(&Self) -> Option<Bytes>) -> Option<Bytes> {
         match &self.body {
-            Body::Protobuf { envelope, .. } => Some(envelope.clone()),
+            Body::Protobuf { envelope, .. } => Some(envelope.bytes()),
             Body::Json { envelope, .. } => envelope.get_or_init(|| encode(self)).clone(),
         }
     }
@@ -230,10 +235,12 @@ impl Entry {
     /// The object with the revision of its deletion as resourceVersion, as in upstream's DELETED events.
     fn at_revision(&self, revision: i64) -> Self {
         let version = revision.unsigned_abs();
-        let protobuf = self.known_protobuf().and_then(|old| codec::set_resource_version(old, version).ok());
+        let protobuf = self.known_protobuf().and_then(|old| codec::set_resource_version(&old, version).ok());
 
         let body = match (&self.body, protobuf.map(Bytes::from)) {
-            (Body::Protobuf { .. }, Some(envelope)) => Body::Protobuf { envelope, json: Mutex::default() },
+            (Body::Protobuf { .. }, Some(envelope)) => {
+                Body::Protobuf { envelope: Packed::Plain(envelope), json: Mutex::default() }
+            }
             (_, envelope) => {
                 let mut value = self.value();
                 if let Some(metadata) = value.get_mut("metadata").and_then(Value::as_object_mut) {
@@ -247,6 +254,18 @@ impl Entry {
         let entry = Self::of_body(revision, Arc::clone(&self.labels), self.node_name.as_deref(), body);
         Self { fields: self.fields.clone(), api_version: self.api_version.clone(), ..entry }
     }
+}
+
+/// What the pods of one template have in common: the prefix of their names.
+fn template_of(envelope: &[u8]) -> Result<Option<String>, codec::Error> {
+    if codec::decode_envelope(envelope)?.kind != "Pod" {
+        return Ok(None);
+    }
+
+    Ok(match codec::decode_at(envelope, &["metadata", "generateName"])? {
+        Value::String(prefix) if !prefix.is_empty() => Some(prefix),
+        _ => None,
+    })
 }
 
 /// A recent label set that equals this one, or else this one.

@@ -104,9 +104,18 @@ pub(super) async fn fill(cache: &Cache, store: &Store, history: i64) -> Result<(
     let now = store.current_revision().await?;
     let exact = store.has_exact_progress().await?;
     cache.exact.store(exact, Ordering::Release);
-    // Without reliable progress notifications the end of the replay could not be detected.
-    let past = (now - history).max(1);
-    let past = if exact && past < now && is_quick_to_replay(cache, store, past).await { past } else { now };
+
+    let usual = (now - history).max(1);
+    let wanted = cache.wanted_start.lock().take().filter(|wanted| *wanted < usual);
+    let mut past = now;
+    for start in wanted.into_iter().chain([usual]) {
+        // Without reliable progress notifications the end of the replay could not be detected.
+        if exact && start < now && is_quick_to_replay(cache, store, start).await {
+            past = start;
+            break;
+        }
+    }
+
     let (snapshot, revision) = match read_all(cache, store, past).await {
         Err(StoreError::Compacted | StoreError::Encryption(_)) => read_all(cache, store, now).await?,
         other => other?,

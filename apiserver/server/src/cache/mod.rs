@@ -8,6 +8,7 @@ mod cursor;
 mod entry;
 mod feed;
 mod index;
+mod packed;
 mod projection;
 mod recent_json;
 mod window;
@@ -63,6 +64,8 @@ pub struct Cache {
     revision: watch::Sender<i64>,
     progress_wanted: Notify,
     exact: AtomicBool,
+    /// The earliest revision from which a watch wants to continue once it is filled.
+    wanted_start: Mutex<Option<i64>>,
     /// Why the last attempt to fill it could not decrypt an object.
     decryption_error: Mutex<Option<String>>,
     /// Since when attempts to fill it have failed for another reason, and the last one's error.
@@ -82,10 +85,19 @@ impl Cache {
             revision,
             progress_wanted: Notify::new(),
             exact: AtomicBool::new(false),
+            wanted_start: Mutex::default(),
             decryption_error: Mutex::default(),
             fill_failure: Mutex::default(),
             is_projection: false,
             ended: CancellationToken::new(),
+        }
+    }
+
+    /// Asks a cache that has only just been started to begin in time for a watch from `revision`.
+    pub fn start_at_or_before(&self, revision: i64) {
+        if !self.has_reached(1) {
+            let mut wanted = self.wanted_start.lock();
+            *wanted = Some(wanted.map_or(revision, |earlier| earlier.min(revision)));
         }
     }
 

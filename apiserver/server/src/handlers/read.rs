@@ -163,8 +163,8 @@ async fn select(request: &ResourceRequest, options: &ListOptions) -> Result<List
 
         let token = ContinueToken::decode(&options.continue_token)?;
         let page = Page { filter: &filter, limit, start: token.start(), revision: token.revision().max(0) };
-        let cache = projection::cache_for(request);
-        if let Some(snapshot) = cache.snapshot_at(page.revision)
+        if let Some(cache) = cache_of_list(request)
+            && let Some(snapshot) = cache.snapshot_at(page.revision)
             && !selects_converted(request)
         {
             return Ok(from_snapshot(request, &cache, (&snapshot, None), &page));
@@ -177,6 +177,10 @@ async fn select(request: &ResourceRequest, options: &ListOptions) -> Result<List
         || (options.resource_version_match.is_none() && limit > 0 && wanted.is_some_and(|revision| revision > 0));
     if exact && let Some(revision) = wanted {
         return from_store(request, Page { filter: &filter, limit, start: "", revision }).await;
+    }
+
+    if wanted.is_none_or(|revision| revision == 0) && cache_of_list(request).is_none() {
+        return from_store(request, Page { filter: &filter, limit, start: "", revision: 0 }).await;
     }
 
     let cache = projection::cache_for(request);
@@ -214,6 +218,19 @@ async fn select(request: &ResourceRequest, options: &ListOptions) -> Result<List
     let limit = if options.resource_version == "0" { 0 } else { limit };
     let page = Page { filter: &filter, limit, start: "", revision };
     Ok(from_snapshot(request, &cache, (&snapshot, candidates.as_deref()), &page))
+}
+
+/// Whether a list starts no watch cache. Events outnumber all other objects, and few clients read them (ADR 0202).
+pub fn is_listed_from_store(request: &ResourceRequest) -> bool {
+    let descriptor = &request.served.descriptor;
+    descriptor.is("", "Event") || descriptor.is("events.k8s.io", "Event")
+}
+
+fn cache_of_list(request: &ResourceRequest) -> Option<Arc<Cache>> {
+    if is_listed_from_store(request) {
+        return request.objects.caches.running(&request.objects.prefix_of(&request.served));
+    }
+    Some(projection::cache_for(request))
 }
 
 /// The deletion of a collection has no pages, so it cannot read a large one from the store, and waits for a cache that fills.
@@ -314,7 +331,7 @@ async fn from_store(request: &ResourceRequest, page: Page<'_>) -> Result<Listed,
     let keys =
         if page.limit == 0 || request.has_selector() { STORE_PAGE_KEYS } else { page.limit.min(STORE_PAGE_KEYS) };
 
-    let cache = projection::cache_for(request);
+    let cache = cache_of_list(request);
     let mut bytes = 0;
     let mut copied_bytes = 0;
     loop {
@@ -324,16 +341,16 @@ async fn from_store(request: &ResourceRequest, page: Page<'_>) -> Result<Listed,
         }
 
         let mut left = usize::try_from(read.count).unwrap_or(0);
-        let mut candidates = entries_of(request, &read.kvs)?;
+        let mut candidates = entries_of(request, cache.as_deref(), &read.kvs)?;
         convert_for_selectors(request, &mut candidates).await?;
         for (key, entry) in candidates {
             left = left.saturating_sub(1);
             if !(page.filter)(&key, &entry) {
                 continue;
             }
-            if cache.get(&key).is_none_or(|cached| cached.revision != entry.revision) {
+            if cache.as_ref().and_then(|cache| cache.get(&key)).is_none_or(|cached| cached.revision != entry.revision) {
                 copied_bytes += entry.size_bytes();
-                reserve_copies(request, &cache, copied_bytes)?;
+                reserve_copies(request, copied_bytes)?;
             }
 
             bytes += entry.size_bytes();
@@ -357,8 +374,9 @@ async fn from_store(request: &ResourceRequest, page: Page<'_>) -> Result<Listed,
 
 /// While a cache fills, each list would hold its own copy of the collection. A retry gains nothing where the cache cannot fill,
 /// and the list may be that of the deletion which repairs it.
-fn reserve_copies(request: &ResourceRequest, cache: &Cache, bytes: usize) -> Result<(), Status> {
-    if bytes > COPIES_BYTES_MAX && cache.decryption_error().is_none() {
+fn reserve_copies(request: &ResourceRequest, bytes: usize) -> Result<(), Status> {
+    // This also starts the cache of Events, for the retry.
+    if bytes > COPIES_BYTES_MAX && projection::cache_for(request).decryption_error().is_none() {
         let mib = COPIES_BYTES_MAX >> 20;
         let message =
             format!("over {mib} MiB of this list are not in the watch cache: retry, or list with limit={PAGER_LIMIT}");
@@ -368,11 +386,10 @@ fn reserve_copies(request: &ResourceRequest, cache: &Cache, bytes: usize) -> Res
 }
 
 /// Keys and entries of stored values.
-fn entries_of(request: &ResourceRequest, kvs: &[Kv]) -> Result<Vec<Keyed>, Status> {
+fn entries_of(request: &ResourceRequest, cache: Option<&Cache>, kvs: &[Kv]) -> Result<Vec<Keyed>, Status> {
     let objects = &request.objects;
     let served = &request.served;
     let prefix = objects.prefix_of(served);
-    let cache = objects.cache(served);
 
     let mut entries = Vec::with_capacity(kvs.len());
     for kv in kvs {
@@ -381,7 +398,7 @@ fn entries_of(request: &ResourceRequest, kvs: &[Kv]) -> Result<Vec<Keyed>, Statu
         let entry = if projection::is_requested(request) {
             Arc::new(projection::decode(served, &kv.value, kv.mod_revision)?)
         } else {
-            Objects::entry(served, Some(&cache), key, kv)?
+            Objects::entry(served, cache, key, kv)?
         };
         entries.push((Arc::from(key), entry));
     }

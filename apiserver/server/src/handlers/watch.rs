@@ -1,6 +1,6 @@
 //! Watch.
 
-use super::read::{revision_of, scope, selectable, too_large};
+use super::read::{is_listed_from_store, revision_of, scope, selectable, too_large};
 use super::{projection, respond};
 use crate::app::App;
 use crate::cache::{Cache, Cursor, Entry, IndexKey, Snapshot};
@@ -42,6 +42,9 @@ pub async fn watch(app: &App, request: &ResourceRequest) -> Result<Reply, Status
     // A server that cannot reach the store has no events to send.
     let stop = app.store_health.watches().ok_or_else(unavailable)?;
     let cache = projection::cache_for(request);
+    if let Some(since) = since.filter(|since| *since > 0 && is_listed_from_store(request)) {
+        cache.start_at_or_before(since);
+    }
     let initial_wanted = options.send_initial_events;
     let synthetic = initial_wanted.unwrap_or(matches!(since, None | Some(0)));
     stop.run_until_cancelled(wait_for(request, &cache, since, synthetic)).await.ok_or_else(unavailable)??;

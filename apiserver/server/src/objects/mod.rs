@@ -321,7 +321,7 @@ impl Objects {
         }
 
         let entry = cache.get(&served.local_key(namespace, name))?;
-        let value = entry.known_protobuf()?.clone();
+        let value = entry.known_protobuf()?;
         Some(Kv { key: Bytes::new(), value, mod_revision: entry.revision, create_revision: 0, is_stale: false })
     }
 

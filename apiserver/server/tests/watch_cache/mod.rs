@@ -2,6 +2,7 @@
 
 mod compression;
 mod differences;
+mod memory;
 mod partial_updates;
 mod projection;
 

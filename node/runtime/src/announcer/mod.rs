@@ -37,7 +37,7 @@ use xebec_node_core::{
 };
 
 use self::link::{Link, Received, Sockets};
-use crate::{network_checkpoint::Checkpoint, node_object::ViewTracker, routes};
+use crate::{network_checkpoint::Checkpoint, node_object::ViewTracker, routes, service_slices::ServiceSlices};
 
 const TICK: Duration = Duration::from_millis(100);
 /// Time between two looks at the Services while this node is a candidate for nothing.
@@ -47,7 +47,6 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Time between two updates of the checkpoint's age, while this node holds an address.
 const TOUCH_INTERVAL: Duration = Duration::from_secs(2);
 const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
-const SERVICE_LABEL: &str = "kubernetes.io/service-name";
 
 pub(crate) struct Announcer {
     pub(crate) node_name: String,
@@ -73,6 +72,7 @@ struct State {
 
 impl Announcer {
     pub(crate) async fn run(self) {
+        let slices = ServiceSlices::new(&self.slices);
         let is_changed = Arc::new(AtomicBool::new(true));
         let of_service = is_changed.clone();
         let of_slice = is_changed.clone();
@@ -91,7 +91,7 @@ impl Announcer {
         let _saver = AbortOnDropHandle::new(tokio::spawn(save_held(self.checkpoint.clone(), held)));
 
         let started = Instant::now();
-        state.choose(&self.wanted(), started.elapsed());
+        state.choose(&self.wanted(&slices), started.elapsed());
         // Release 0.3 did not save what it held.
         if !has_checkpoint {
             for (_, candidate) in state.candidates.values_mut() {
@@ -114,7 +114,7 @@ impl Announcer {
             if chosen.elapsed() >= TICK && is_changed.swap(false, Ordering::Relaxed)
                 || chosen.elapsed() >= RECHECK_INTERVAL
             {
-                state.choose(&self.wanted(), started.elapsed());
+                state.choose(&self.wanted(&slices), started.elapsed());
                 chosen = Instant::now();
             }
 
@@ -133,7 +133,7 @@ impl Announcer {
     }
 
     /// The addresses that this node can serve.
-    fn wanted(&self) -> BTreeSet<IpAddr> {
+    fn wanted(&self, slices: &ServiceSlices) -> BTreeSet<IpAddr> {
         let node = self.nodes.get(&ObjectKey::cluster(&self.node_name));
         if node
             .is_none_or(|node| node.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(EXCLUDE_LABEL)))
@@ -142,11 +142,8 @@ impl Announcer {
         }
 
         let has_local_endpoint = |service: &Service| {
-            let slices = self.slices.namespace(service.metadata.namespace.as_deref().unwrap_or_default());
-            let is_own = |slice: &&EndpointSlice| {
-                slice.metadata.labels.as_ref().and_then(|all| all.get(SERVICE_LABEL)) == service.metadata.name.as_ref()
-            };
-            let own: Vec<_> = slices.iter().map(AsRef::as_ref).filter(is_own).collect();
+            let own = slices.of(&ObjectKey::of(service));
+            let own: Vec<_> = own.iter().map(AsRef::as_ref).collect();
             load_balancer::has_local_endpoint(&self.node_name, &own)
         };
         let is_local = |service: &Service| {

@@ -43,7 +43,7 @@ pub(super) async fn run(kubelet: Arc<Kubelet>, client: kube::Client, pods: Cache
                 let stop = kubelet.stop.child_token();
                 let spawn = || (Reporter::spawn(Some(client.clone()), mirror, stop.clone()), stop.clone().drop_guard());
                 reporters.entry(pod::uid(mirror).to_owned()).or_insert_with(spawn).0.send(
-                    status,
+                    Arc::new(status),
                     Extras::default(),
                     mirror,
                 );

@@ -94,6 +94,7 @@ impl Worker {
 
     /// Hands a status to the reporter, and to the rest of the kubelet.
     pub(super) fn publish(&self, status: PodStatus) {
+        let status = Arc::new(status);
         let update = self.updates.borrow().clone();
         if !update.gone {
             let version = self
@@ -103,7 +104,7 @@ impl Worker {
             let extras = Extras { devices: self.details.lock().devices.clone(), version };
             self.reporter.send(status.clone(), extras, &update.pod);
         }
-        self.published.store(Some(Arc::new(status)));
+        self.published.store(Some(status));
     }
 
     /// Keeps readiness current while a step waits for a pull, a hook or a grace period. Never returns.

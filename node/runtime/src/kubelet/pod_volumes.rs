@@ -56,17 +56,11 @@ pub(super) struct PodVolumes {
     started: BTreeSet<String>,
 }
 
-/// A pod, and the same as the downward API shows it.
-#[derive(Clone, Default)]
-struct Input {
-    pod: Arc<Pod>,
-    downward: Arc<Pod>,
-}
-
 struct Shared {
     kubelet: Arc<Kubelet>,
     wake: Arc<Notify>,
-    input: watch::Sender<Input>,
+    /// Without its status.
+    pod: watch::Sender<Arc<Pod>>,
     /// The volumes that have been set up once; `None` for one without a path.
     ready: Mutex<BTreeMap<String, Option<ReadyVolume>>>,
     /// What the files of all volumes take.
@@ -80,7 +74,7 @@ impl PodVolumes {
         let shared = Shared {
             kubelet,
             wake,
-            input: watch::Sender::default(),
+            pod: watch::Sender::default(),
             ready: Mutex::default(),
             budget: Mutex::new(ByteBudget::new(ByteBudget::VOLUMES_BYTES_MAX)),
             renders: Semaphore::new(RENDERS_MAX),
@@ -91,22 +85,25 @@ impl PodVolumes {
 
     /// Starts the tasks that are missing, and has all refresh if the pod has changed.
     pub(super) fn sync(&mut self, pod: &Pod) {
-        let known = self.shared.input.borrow().pod.clone();
+        let known = self.shared.pod.borrow().clone();
         if known.spec == pod.spec
             && known.metadata.labels == pod.metadata.labels
             && known.metadata.annotations == pod.metadata.annotations
         {
             return;
         }
-        let downward = Arc::new(env::with_default_limits(pod, &self.shared.kubelet.allocatable()));
-        self.shared.input.send_replace(Input { pod: Arc::new(pod.clone()), downward });
+        self.shared.pod.send_replace(Arc::new(Pod {
+            metadata: pod.metadata.clone(),
+            spec: pod.spec.clone(),
+            status: None,
+        }));
 
         // The runtime mounts images itself.
         for volume in pod::used_volumes(pod).into_iter().filter(|volume| volume.image.is_none()) {
             if self.started.insert(volume.name.clone()) {
                 let certificates = VolumeCertificates::new(self.shared.kubelet.clone(), pod, volume);
                 let task = VolumeTask { shared: self.shared.clone(), volume: volume.clone(), certificates, bytes: 0 };
-                self.tasks.spawn(task.run());
+                self.tasks.spawn(Box::new(task).run());
             }
         }
     }
@@ -137,24 +134,25 @@ struct VolumeTask {
 }
 
 impl VolumeTask {
-    async fn run(mut self) {
+    /// Boxed, since a future has room for its arguments twice, and a `Volume` takes kilobytes.
+    async fn run(mut self: Box<Self>) {
         let shared = self.shared.clone();
-        let mut inputs = shared.input.subscribe();
-        let mut changes = shared.kubelet.settings.objects.changes(pod::uid(&inputs.borrow().pod));
+        let mut pods = shared.pod.subscribe();
+        let mut changes = shared.kubelet.settings.objects.changes(pod::uid(&pods.borrow()));
         let has_content = files::has_content(&self.volume);
 
         let mut retry = RETRY_FIRST;
         loop {
             changes.mark_unchanged();
-            let input = inputs.borrow_and_update().clone();
-            let pause = match self.attempt(&input).await {
+            let pod = pods.borrow_and_update().clone();
+            let pause = match self.attempt(&pod).await {
                 Ok(()) if self.volume.empty_dir.is_some() || self.volume.host_path.is_some() => return,
                 Ok(()) => {
                     retry = RETRY_FIRST;
                     REFRESH_PERIOD
                 }
                 Err(error) => {
-                    shared.report(&input.pod, &error);
+                    shared.report(&pod, &error);
                     let longer = (retry * 2).min(RETRY_MAX);
                     std::mem::replace(&mut retry, longer)
                 }
@@ -163,7 +161,7 @@ impl VolumeTask {
             tokio::select! {
                 biased;
                 () = shared.stop.cancelled() => return,
-                Ok(()) = inputs.changed() => {}
+                Ok(()) = pods.changed() => {}
                 Ok(()) = changes.changed(), if has_content => {}
                 () = self.certificates.changed() => {}
                 () = tokio::time::sleep(pause) => {}
@@ -171,25 +169,25 @@ impl VolumeTask {
         }
     }
 
-    async fn attempt(&mut self, input: &Input) -> Result<(), VolumeError> {
+    async fn attempt(&mut self, pod: &Arc<Pod>) -> Result<(), VolumeError> {
         let shared = self.shared.clone();
         let name = self.volume.name.clone();
         let failed = |source| VolumeError::File { volume: name.clone(), source };
 
         // A slow set-up is reported at each deadline, but not cancelled.
-        let mut set_up = Box::pin(panics::catch(COMPONENT, self.set_up(input)));
+        let mut set_up = Box::pin(panics::catch(COMPONENT, self.set_up(pod)));
         loop {
             match tokio::time::timeout(DEADLINE, &mut set_up).await {
                 Ok(Ok(Err(error @ (VolumeError::Objects(_) | VolumeError::HostPath { .. })))) => {
                     return Err(failed(io::Error::other(error)));
                 }
                 Ok(outcome) => return outcome.map_err(|panic| failed(io::Error::other(panic)))?,
-                Err(_) => shared.report(&input.pod, &failed(io::ErrorKind::TimedOut.into())),
+                Err(_) => shared.report(pod, &failed(io::ErrorKind::TimedOut.into())),
             }
         }
     }
 
-    async fn set_up(&mut self, Input { pod, downward }: &Input) -> Result<(), VolumeError> {
+    async fn set_up(&mut self, pod: &Arc<Pod>) -> Result<(), VolumeError> {
         let shared = self.shared.clone();
         let kubelet = &shared.kubelet;
         let Some(certificates) = shared.stop.run_until_cancelled(self.certificates.refresh(pod)).await else {
@@ -207,7 +205,11 @@ impl VolumeTask {
 
         let mut request =
             VolumeRequest::new(pod.clone(), self.volume.clone(), sources?, kubelet.downward_values(Vec::new()));
-        shared.budget.lock().replace_part(&mut self.bytes, |budget| request.render(downward, &certificates, budget))?;
+        let downward = env::with_default_limits(pod, &kubelet.allocatable());
+        shared
+            .budget
+            .lock()
+            .replace_part(&mut self.bytes, |budget| request.render(&downward, &certificates, budget))?;
         let is_new = !shared.ready.lock().contains_key(&self.volume.name);
         if is_new && let Some(spec) = request.persistent_spec() {
             let usable = persistent_volume::check(pod, &self.volume.name, spec, kubelet.node().as_deref());

@@ -38,7 +38,7 @@ pub(super) struct Extras {
 
 #[derive(Clone, Default)]
 struct Wanted {
-    status: Option<PodStatus>,
+    status: Option<Arc<PodStatus>>,
     extras: Extras,
     /// The pod as last seen in the API server.
     observed: Arc<Pod>,
@@ -57,14 +57,15 @@ impl Reporter {
         let is_idle = watch::Sender::new(true);
 
         if let Some(client) = client {
+            let stored = Stored::of(pod);
             let writer = Writer {
                 is_idle: is_idle.clone(),
                 api: Api::namespaced(client, pod::namespace(pod)),
                 name: pod::name(pod).to_owned(),
                 uid: pod::uid(pod).to_owned(),
-                written: pod.status.clone().unwrap_or_default(),
+                written: Arc::clone(&stored.status),
                 written_extras: Extras::default(),
-                stored: Some(Stored::of(pod)),
+                stored: Some(stored),
             };
             tokio::spawn(async move {
                 tokio::select! {
@@ -78,7 +79,7 @@ impl Reporter {
     }
 
     /// Queues this status in place of any pending one, unless the API server has it already.
-    pub(super) fn send(&self, status: PodStatus, extras: Extras, observed: &Arc<Pod>) {
+    pub(super) fn send(&self, status: Arc<PodStatus>, extras: Extras, observed: &Arc<Pod>) {
         self.wanted.send_if_modified(|wanted| {
             let changed = wanted.status.as_ref() != Some(&status)
                 || wanted.extras != extras
@@ -111,7 +112,7 @@ struct Writer {
     api: Api<Pod>,
     name: String,
     uid: String,
-    written: PodStatus,
+    written: Arc<PodStatus>,
     written_extras: Extras,
     /// What patches are made against; `None` after a write whose outcome is unknown.
     stored: Option<Stored>,
@@ -119,13 +120,13 @@ struct Writer {
 
 /// The newest status that the API server is known to have.
 struct Stored {
-    status: PodStatus,
+    status: Arc<PodStatus>,
     version: u64,
 }
 
 impl Stored {
     fn of(pod: &Pod) -> Self {
-        Self { status: pod.status.clone().unwrap_or_default(), version: version(pod) }
+        Self { status: Arc::new(pod.status.clone().unwrap_or_default()), version: version(pod) }
     }
 }
 
@@ -145,7 +146,8 @@ impl Writer {
         let mut pause = RETRY_FIRST;
         loop {
             let next = wanted.borrow_and_update().clone();
-            let outcome = panics::catch(crate::restart::COMPONENT, self.write(&next)).await;
+            // Boxed, or every idle pod's task would keep the room that a write needs.
+            let outcome = Box::pin(panics::catch(crate::restart::COMPONENT, self.write(&next))).await;
             match outcome.unwrap_or_else(|panic| Outcome::Failed(kube::Error::Service(panic.into()))) {
                 Outcome::Written if next.delete => return,
                 Outcome::Gone => return,
@@ -170,7 +172,7 @@ impl Writer {
     }
 
     /// Returns whether the pod still exists.
-    async fn patch(&mut self, status: &PodStatus, extras: &Extras, observed: &Pod) -> Result<bool, kube::Error> {
+    async fn patch(&mut self, wanted: &Arc<PodStatus>, extras: &Extras, observed: &Pod) -> Result<bool, kube::Error> {
         let is_retry = self.stored.is_none();
         let mut stored = match self.stored.take() {
             Some(stored) if stored.version >= version(observed) => stored,
@@ -188,8 +190,8 @@ impl Writer {
         }
 
         // By the stored status, since the API server has not seen those that a newer one has replaced in the queue.
-        let status = &final_states::keep(observed, &stored.status, status.clone());
-        let has_changed = *status != self.written || *extras != self.written_extras;
+        let status = &final_states::keep(observed, &stored.status, PodStatus::clone(wanted));
+        let has_changed = *status != *self.written || *extras != self.written_extras;
         let messages_may_differ = is_retry || *extras != self.written_extras;
         if (is_retry || is_overruled || has_changed)
             && let Some(changes) = device_health::with_messages(
@@ -203,7 +205,11 @@ impl Writer {
             stored = Stored::of(&patch_pod_status(&self.api, &self.name, patch).await?);
         }
 
-        self.written = status.clone();
+        // The three are mostly equal, and then share their memory.
+        self.written = if *status == **wanted { Arc::clone(wanted) } else { Arc::new(status.clone()) };
+        if stored.status == self.written {
+            stored.status = Arc::clone(&self.written);
+        }
         self.written_extras = extras.clone();
         self.stored = Some(stored);
         Ok(true)
@@ -259,7 +265,8 @@ mod tests {
         let stored = json!({"metadata": {"namespace": "d", "name": "p"}, "status": {"conditions": []}});
         api.lock().objects.insert("/api/v1/namespaces/d/pods/p".into(), stored.clone());
         let pod: Arc<Pod> = Arc::new(serde_json::from_value(stored).unwrap());
-        let status: PodStatus = serde_json::from_value(json!({"allocatedResources": {"cpu": "1"}})).unwrap();
+        let status: Arc<PodStatus> =
+            Arc::new(serde_json::from_value(json!({"allocatedResources": {"cpu": "1"}})).unwrap());
         let reporter = Reporter::spawn(Some(client), &pod, CancellationToken::new());
 
         for (revision, version, patches) in [("1", "v1.35.0", 1), ("2", "v1.35.0", 1), ("3", "v1.37.0", 2)] {
@@ -287,7 +294,7 @@ mod tests {
         let reporter = Reporter::spawn(Some(client), &pod, CancellationToken::new());
 
         let status = json!({"podIP": "10.0.0.2", "initContainerStatuses": init(json!({"running": {}}))});
-        reporter.send(serde_json::from_value(status).unwrap(), Extras::default(), &pod);
+        reporter.send(Arc::new(serde_json::from_value(status).unwrap()), Extras::default(), &pod);
         reporter.is_idle.subscribe().wait_for(|is_idle| *is_idle).await.unwrap();
 
         assert_eq!(api.lock().patches[0]["status"], json!({"podIP": "10.0.0.2"}));
