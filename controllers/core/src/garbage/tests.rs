@@ -125,7 +125,7 @@ fn collect(mut graph: Graph, uid: &str) -> Vec<String> {
     }
     assert!(queue.is_empty(), "the collector does not come to rest");
     let describe = |item: &Item| format!("{} {:?}", item.uid, item.owners.iter().map(|o| &o.uid).collect::<Vec<_>>());
-    graph.items.values().map(describe).collect::<BTreeSet<_>>().into_iter().collect()
+    graph.items.values().map(|item| describe(item)).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 #[test]
