@@ -81,9 +81,11 @@ async fn of_side(api: &Api, side: &Side, target: SocketAddr, servers: &[IpAddr])
     let meter = side.meter()?;
     side.node.start_proxy()?;
     is_served_by(servers[0]).await?;
-    let first_sync = meter.read()?;
+    let until_served = meter.read()?.wall;
 
+    // The rules work before `nft` has exited, and its CPU time counts only then.
     sleep(SETTLE).await;
+    let first_sync = Usage { wall: until_served, ..meter.read()? };
     let memory_mib = side.memory_mib()?;
 
     let meter = side.meter()?;
