@@ -20,11 +20,11 @@ use std::time::Duration;
 use tower::{BoxError, ServiceBuilder};
 use xebec_pki::RotatingPool;
 
-use crate::bulk::{Pool, ResponseBody};
 use crate::dial::{Dial, Server};
 use crate::failure::LEADERSHIP_LOST;
 use crate::fence::{FENCE_HEADER, Fence, FenceDecision};
 use crate::identity::{FileIdentity, IdentityError, NoIdentity};
+use crate::pool::Pool;
 use crate::rate_limit::{Bucket, RateLimit};
 use crate::service_account::ServiceAccountToken;
 
@@ -353,7 +353,7 @@ struct Transport {
 }
 
 impl tower::Service<Request<Body>> for Transport {
-    type Response = Response<ResponseBody>;
+    type Response = Response<hyper::body::Incoming>;
     type Error = BoxError;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, BoxError>> + Send>>;
 

@@ -17,12 +17,12 @@ use tokio_util::sync::CancellationToken;
 use xebec_metrics::Counter;
 
 use crate::error_text::with_causes;
-use crate::{bulk, failure};
+use crate::{failure, write_undecoded};
 
 /// Events waiting to be written; beyond it the oldest is dropped and counted.
 pub const PENDING_EVENTS_MAX: usize = 1_000;
-/// Writes in flight: eight bulk requests. A repetition waits for the event that it repeats.
-const WRITES_AT_ONCE_MAX: usize = 8 * bulk::wire::WRITES_MAX;
+/// Writes in flight. A repetition waits for the event that it repeats.
+const WRITES_AT_ONCE_MAX: usize = 256;
 /// The pauses before each retry of a write that met an overloaded or failing API server. They outlast a failover.
 const RETRY_PAUSES: [Duration; 3] = [Duration::from_secs(1), Duration::from_secs(4), Duration::from_secs(15)];
 /// Events remembered for counting repetitions (client-go `maxLruCacheEntries`).
@@ -252,7 +252,7 @@ async fn write_or_drop(
 async fn send_with_retries(client: &Client, request: http::Request<Vec<u8>>) -> Result<(), kube::Error> {
     let mut pauses = RETRY_PAUSES.into_iter();
     loop {
-        let error = match bulk::send(client, request.clone()).await {
+        let error = match write_undecoded(client, request.clone()).await {
             Ok(_) => return Ok(()),
             // An earlier attempt has created it.
             Err(error) if failure::is_already_exists(&error) => return Ok(()),

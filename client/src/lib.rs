@@ -9,7 +9,6 @@
 mod adaptive_timeout;
 pub mod aws_http;
 pub mod balancer;
-pub mod bulk;
 pub mod cache;
 pub mod connect;
 pub mod connection_shares;
@@ -35,6 +34,7 @@ mod list_watch;
 pub mod no_proxy;
 mod node_pods;
 pub mod panics;
+mod pool;
 pub mod queue;
 mod rate_limit;
 mod reflect;
@@ -46,6 +46,7 @@ mod socket;
 pub mod tunnel;
 mod typed_protobuf;
 mod unfenced;
+mod write;
 
 pub use balancer::BalancerFlags;
 pub use cache::Cache;
@@ -66,3 +67,4 @@ pub use rate_limit::RateLimit;
 pub use service_account::ServiceAccountToken;
 pub use shared_caches::SharedCaches;
 pub use unfenced::run_unfenced;
+pub use write::{write, write_undecoded};

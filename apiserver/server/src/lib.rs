@@ -59,6 +59,7 @@ pub use aggregation::AggregationFlags;
 pub use audit::AuditFlags;
 pub use authn::AuthenticationFlags;
 pub use authz::AuthorizationFlags;
+pub use bulk::wire as bulk_wire;
 pub use cluster_version::VersionFlags;
 pub use encryption::EncryptionFlags;
 pub use error::Error;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use xebec_api::deletion_cause;
 use xebec_api::url::Url;
-use xebec_client::{EventType, ObjectKey, Recorder, bulk::wire as bulk_wire, error_text::server_message, failure};
+use xebec_client::{EventType, ObjectKey, Recorder, error_text::server_message, failure};
 use xebec_controllers_core::{Action, DeleteOptions, Failure, Propagation, Resource, Target, csr};
 use xebec_failpoints::control_loops::Bug;
 use xebec_pki::{Authority, SignOptions, Usage};
@@ -19,8 +19,8 @@ use crate::{
     write_events,
 };
 
-/// Writes of one key in flight at once: a full bulk request.
-const WRITES_AT_ONCE_MAX: usize = bulk_wire::WRITES_MAX;
+/// Writes of one key in flight at once.
+const WRITES_AT_ONCE_MAX: usize = 32;
 /// Writes of one controller in flight at once. By default the API server queues 300 requests of a flow, and rejects more.
 const CONTROLLER_WRITES_AT_ONCE_MAX: usize = 6 * WRITES_AT_ONCE_MAX;
 /// Upstream's writes under its own name, which GitOps tools are told to ignore.
@@ -327,7 +327,7 @@ impl Executor {
         let writes_one_object = request.method() == Method::POST || (request.method() != Method::GET && name.is_some());
         if writes_one_object {
             let _permit = self.writes.acquire().await;
-            xebec_client::bulk::write(client, request).await
+            xebec_client::write(client, request).await
         } else if request.method() == Method::DELETE {
             // The response has all objects of the collection, and begins only when they are deleted. So it is not read.
             client.request_stream(request).await.map(|_unread| Value::Null)

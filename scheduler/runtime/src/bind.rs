@@ -75,7 +75,7 @@ pub(crate) async fn bind(client: &Client, key: &ObjectKey, pod: &CachedPod, node
         .header(http::header::CONTENT_TYPE, "application/json")
         .body(binding.to_string().into_bytes())
         .map_err(kube::Error::HttpError)?;
-    xebec_client::bulk::write(client, request).await.map(drop)
+    xebec_client::write(client, request).await.map(drop)
 }
 
 /// Binds a pod's claims before the pod itself. A volume that was taken meanwhile is a conflict, and the pod is scheduled again.

@@ -26,7 +26,7 @@ use crate::state::{Retry, State};
 const COMPONENT: &str = "scheduler";
 /// Bindings and status writes in flight at a time. With their Events they fit into the seats and queues of one flow.
 const WRITES_MAX: usize = 128;
-/// Time for which queued pods are decided in a row. The nodes then stay in the CPU's cache, and the bindings share a bulk request.
+/// Time for which queued pods are decided in a row. The nodes then stay in the CPU's cache, and the bindings share a call to the store.
 const TURN_MAX: Duration = Duration::from_millis(10);
 /// Longest wait without looking at the queue.
 const WAIT_MAX: Duration = Duration::from_secs(60);

@@ -6,13 +6,8 @@ use bytes::{Bytes, BytesMut};
 use http::{Method, Request, StatusCode};
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
-use xebec_client::{
-    bulk::{
-        wire::{self, RequestHead, ResponseHead},
-        write,
-    },
-    failure,
-};
+use xebec_apiserver::bulk_wire::{self as wire, RequestHead, ResponseHead};
+use xebec_client::{failure, write};
 
 const JSON: &str = "application/json";
 const EVENTS: &str = "/api/v1/namespaces/default/events";
@@ -102,9 +97,18 @@ async fn a_malformed_request_runs_none_of_its_writes() {
 }
 
 #[tokio::test]
-async fn a_clients_concurrent_writes_share_a_request_and_hold_no_seat_for_each_other() {
+async fn the_writes_of_a_request_hold_no_seat_for_each_other() {
     let world = World::new();
     let url = world.server_with(&["--max-requests-inflight=1", "--max-mutating-requests-inflight=1"]).await;
+    let writes: Vec<_> = (0..8).map(|number| ("POST", EVENTS, event(&format!("e{number}")))).collect();
+
+    assert_eq!(codes(&world.client(&url, Some("scheduler")), &writes).await, [201; 8]);
+}
+
+#[tokio::test]
+async fn a_clients_concurrent_writes_each_get_their_own_result() {
+    let world = World::new();
+    let url = world.server().await;
     let admin = world.client(&url, Some("admin"));
     admin.create(EVENTS, &event("e0")).await;
     let client = world.connection(&url, "scheduler").await.client().unwrap();
@@ -117,26 +121,17 @@ async fn a_clients_concurrent_writes_share_a_request_and_hold_no_seat_for_each_o
         let stored = admin.get(&format!("{EVENTS}/e{number}")).await.1;
         assert_eq!(result.unwrap()["metadata"]["resourceVersion"], stored["metadata"]["resourceVersion"]);
     }
-    let metrics = admin.get("/metrics").await.1;
-    let mut series = metrics.as_str().unwrap().lines();
-    assert!(series.any(|line| line.contains(wire::PATH) && line.contains(r#"code="200""#)));
 }
 
 #[tokio::test]
-async fn a_client_whose_bulk_request_is_rejected_sends_its_writes_alone() {
-    const REVIEWS: &str = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
+async fn a_tenant_may_send_none() {
     let world = World::new();
-    let tenant = world.connection(&audited_server(&world).await, "alice").await.client().unwrap();
+    let tenant = world.client(&world.server().await, Some("alice"));
+    let review = ("POST", "/apis/authentication.k8s.io/v1/selfsubjectreviews", json!({}));
 
-    for _ in 0..2 {
-        let review = || write(&tenant, Request::post(REVIEWS).body(b"{}".to_vec()).unwrap());
-        futures::future::try_join(review(), review()).await.unwrap();
-    }
+    let response = tenant.send(Method::POST, wire::PATH, wire::CONTENT_TYPE, frames(&[review])).await;
 
-    eventually("the writes are audited", async || audited(&world, REVIEWS).len() == 4).await;
-    let attempts = audited(&world, wire::PATH);
-    assert_eq!(attempts.len(), 1);
-    assert_eq!(attempts[0]["responseStatus"]["code"], 403);
+    assert_eq!(response.status(), StatusCode::FORBIDDEN);
 }
 
 #[tokio::test]

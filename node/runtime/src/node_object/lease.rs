@@ -12,7 +12,7 @@ use k8s_openapi::{
 };
 use kube::api::{Api, ObjectMeta, Patch, PatchParams, PostParams};
 use serde_json::json;
-use xebec_client::{bulk::write_undecoded, error_text::with_causes, failure, jitter};
+use xebec_client::{error_text::with_causes, failure, jitter, write_undecoded};
 
 use super::{JITTER, NodeUpdater, RETRY};
 

@@ -1,8 +1,10 @@
-//! The bulk request of Xebec's own components: several writes in one HTTP request (ADR 0130).
+//! The bulk request, which the components of release 0.4 send: several writes in one HTTP request (ADR 0130).
 //!
 //! It grants nothing. Each write becomes a request with the bulk request's headers, and passes all filters by itself: it has its
 //! own deadline, audit event, seat, authorization and admission. The bulk request holds a seat only while its body is read, so
 //! its writes never wait for that seat. A request that is malformed anywhere runs none of its writes.
+
+pub mod wire;
 
 use crate::http::{BodyBudget, InboundBody, Reply, attributes, bytes_reply, is_proxied, read_body, stream_body};
 use bytes::{Bytes, BytesMut};
@@ -18,10 +20,9 @@ use tokio_util::task::AbortOnDropHandle;
 use xebec_api::Status;
 use xebec_apiserver_core::request::Verb;
 use xebec_apiserver_core::{SYSTEM_MASTERS, User};
-use xebec_client::bulk::wire;
-use xebec_client::bulk::wire::{RequestHead, ResponseHead};
 
 pub use wire::PATH;
+use wire::{RequestHead, ResponseHead};
 
 /// The extension of a bulk request that has its headers as they arrived. Authentication and impersonation remove theirs.
 #[derive(Clone)]

@@ -1,4 +1,4 @@
-//! A write that may go in a bulk request.
+//! Writes whose responses are decoded no further than the caller needs.
 
 use bytes::Bytes;
 use http::header::ACCEPT;
@@ -8,14 +8,7 @@ use kube::core::Status;
 use serde_json::Value;
 use xebec_api::codec;
 
-use super::pool::MayShareRequest;
 use crate::list_watch::PROTOBUF_OR_JSON;
-
-/// Sends a write, perhaps in a bulk request. Returns the object in protobuf, or else in JSON.
-pub(crate) async fn send(client: &kube::Client, mut request: Request<Vec<u8>>) -> kube::Result<Bytes> {
-    request.extensions_mut().insert(MayShareRequest);
-    write_undecoded(client, request).await.map(Response::into_body)
-}
 
 /// Sends a write. The response has the object in protobuf, or else in JSON.
 pub async fn write_undecoded(client: &kube::Client, mut request: Request<Vec<u8>>) -> kube::Result<Response<Bytes>> {
@@ -31,9 +24,9 @@ pub async fn write_undecoded(client: &kube::Client, mut request: Request<Vec<u8>
     Ok(Response::from_parts(head, body))
 }
 
-/// Sends a write, perhaps in a bulk request. The object that it returns may have only its `metadata`.
+/// Sends a write. The object that it returns may have only its `metadata`.
 pub async fn write(client: &kube::Client, request: Request<Vec<u8>>) -> kube::Result<Value> {
-    let body = send(client, request).await?;
+    let body = write_undecoded(client, request).await?.into_body();
     if !body.starts_with(codec::MAGIC) {
         return codec::decode_stored_json(&body).map_err(|error| kube::Error::Service(error.into()));
     }
