@@ -3,16 +3,25 @@
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
+    process::Command,
 };
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use xebec_machine::shell;
 
 use crate::{build, dependency_tree};
 
 /// What decides how every package is built or tested.
-const SHARED: [&str; 7] =
-    ["Cargo.toml", "Cargo.lock", "rust-toolchain.toml", ".cargo", ".config", "xtask/features", "xtask/src/rocksdb.rs"];
+const SHARED: [&str; 8] = [
+    "Cargo.toml",
+    "Cargo.lock",
+    "rust-toolchain.toml",
+    ".cargo",
+    ".config",
+    "xtask/features",
+    "xtask/src/build.rs",
+    "xtask/src/rocksdb.rs",
+];
 
 struct Package {
     name: String,
@@ -24,24 +33,43 @@ struct Package {
 
 /// The affected packages. The change is all that differs from the last commit that the checkout shares with `base`, committed or not.
 pub fn packages(base: &str) -> Result<BTreeSet<String>> {
-    let root = build::root().display().to_string();
-    let git = |args: &[&str]| shell::run("git", &[&["-C", &root], args].concat());
+    Ok(affected(&workspace()?, &changed_files_and_readers(&build::root(), base)?))
+}
+
+/// Sources read files beyond their package, such as a page of the manual or another crate's test support. So a source that names a
+/// changed file counts as changed too.
+fn changed_files_and_readers(checkout: &Path, base: &str) -> Result<BTreeSet<PathBuf>> {
+    let git = |args: &[&str]| shell::run("git", &[&["-C", &checkout.to_string_lossy()], args].concat());
 
     let fork = git(&["merge-base", "HEAD", base])
         .with_context(|| format!("--changed: {base} is no commit of this checkout"))?;
     let changed = git(&["diff", "-z", "--name-only", "--no-renames", fork.trim()])?;
     let new = git(&["ls-files", "-z", "--others", "--exclude-standard"])?;
-    let mut files: BTreeSet<_> =
-        changed.split('\0').chain(new.split('\0')).filter(|file| !file.is_empty()).map(PathBuf::from).collect();
+    let mut files: BTreeSet<_> = paths(&changed).chain(paths(&new)).collect();
 
-    // Sources read files beyond their package, such as a page of the manual or another crate's test support.
     for file in files.clone() {
-        let pattern = format!("--regexp={}", mention_of(&file));
-        // `git grep` fails if nothing matches.
-        let readers = git(&["grep", "-zlE", &pattern, "--", "*.rs"]).unwrap_or_default();
-        files.extend(readers.split('\0').filter(|reader| !reader.is_empty()).map(PathBuf::from));
+        files.extend(sources_matching(checkout, &mention_of(&file))?);
     }
-    Ok(affected(&workspace()?, &files))
+    Ok(files)
+}
+
+fn sources_matching(checkout: &Path, pattern: &str) -> Result<Vec<PathBuf>> {
+    const NO_MATCH: i32 = 1;
+
+    let mut grep = Command::new("git");
+    grep.current_dir(checkout).args(["grep", "-zlE", "-e", pattern, "--", "*.rs"]);
+    let output = grep.output().context("failed to run git")?;
+    ensure!(
+        output.status.success() || output.status.code() == Some(NO_MATCH),
+        "git grep failed: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    Ok(paths(&String::from_utf8_lossy(&output.stdout)).collect())
+}
+
+/// Splits what git prints with `-z`.
+fn paths(list: &str) -> impl Iterator<Item = PathBuf> {
+    list.split_terminator('\0').map(PathBuf::from)
 }
 
 /// A pattern for the end of a string that names the file by its last two parts, or names its folder.
@@ -125,6 +153,21 @@ mod tests {
         assert_eq!(affected_by(&["api/schema/kubernetes.rules"]), ["api", "cached-pod", "cli"]);
         assert_eq!(affected_by(&["api/cached-pod/src/lib.rs"]), ["cached-pod", "cli"]);
         assert_eq!(affected_by(&["docs/install.md", "apiary.txt"]), [""; 0]);
+    }
+
+    #[test]
+    fn a_source_that_reads_an_edited_deleted_or_new_file_counts_as_changed() {
+        let checkout = tempfile::tempdir().unwrap();
+        let script = r#"cd "$0"; mkdir -p docs examples/shop examples/blog; touch docs/a.md examples/shop/a.yaml
+            echo '"../docs/a.md"' >edited.rs; echo '"../examples/shop/a.yaml"' >deleted.rs
+            echo '"../examples/blog"' >new.rs; echo '"../docs/b.md"' >other.rs
+            git init -q; git add .; git -c user.name=test -c user.email=test@example.com commit -qm first
+            echo more >docs/a.md; rm examples/shop/a.yaml; touch examples/blog/a.yaml unread.txt"#;
+        shell::run("sh", &["-ec", script, &checkout.path().to_string_lossy()]).unwrap();
+
+        let files = changed_files_and_readers(checkout.path(), "HEAD").unwrap();
+        let sources: Vec<_> = files.iter().filter_map(|file| file.to_str()?.strip_suffix(".rs")).collect();
+        assert_eq!(sources, ["deleted", "edited", "new"]);
     }
 
     #[test]

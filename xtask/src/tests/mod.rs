@@ -18,6 +18,8 @@ use crate::{
 
 /// The package of the program that clusters run, and those of [`CLUSTER_TESTS`].
 const OF_CLUSTERS: [&str; 3] = ["xebec-cli", "xebec-chaos-internal", "xebec-chaos-disk"];
+/// The package in whose folder the schema generator lies.
+const API: &str = "xebec-api-internal";
 const STORE: &str = "xebec-store-internal";
 /// The lanes of `.config/nextest.toml` for tests that start clusters.
 const CLUSTER_LANES: usize = 2;
@@ -98,7 +100,7 @@ fn compare_with_newest_etcd() -> Result<()> {
     };
 
     let mut command = tests()?;
-    command.args(["--package", STORE, "--test=integration", "--"]);
+    command.args(["--profile=newest-etcd", "--package", STORE, "--test=integration", "--"]);
     command.args(COMPARISONS).env("ETCD_BIN", programs.join("etcd")).env("ETCDUTL_BIN", programs.join("etcdutl"));
     run_visibly(&mut command)
 }
@@ -176,7 +178,7 @@ fn run_all(flags: &Flags) -> Result<()> {
 
     announce(2, "the examples in docs, and the schema generator");
     run_visibly(cargo(&["test", "--doc", "--quiet"])?.args(selection.arguments()))?;
-    if selection.has("xtask") {
+    if selection.has("xtask") || selection.has(API) {
         test_release_review()?;
     }
 
