@@ -23,12 +23,12 @@ use crate::{
 use publication::Publication;
 
 /// Each step's name and its arguments to xtask; the short ones first. `PREVIOUS`, `THIS` and `OUT` stand for paths.
-const STEPS: [(&str, &str); 46] = [
+const STEPS: [(&str, &str); 49] = [
     ("tutorial", "tutorial"),
     ("ingress", "ingress"),
     ("networks", "networks"),
     ("upgrade", "upgrade --previous PREVIOUS"),
-    ("upgrade-files", "upgrade-files --previous PREVIOUS --differing"),
+    ("upgrade-files", "upgrade-files --previous PREVIOUS"),
     ("kubeadm", "kubeadm"),
     ("lifecycle", "lifecycle"),
     ("fleet", "fleet"),
@@ -40,6 +40,9 @@ const STEPS: [(&str, &str); 46] = [
     ("point-in-time", "chaos --installed --point-in-time 5 --out OUT"),
     ("chaos-undo", "chaos --hollow --workload undo --fault-duration 4s --time 1m --out OUT"),
     ("clients", "clients"),
+    ("operator", "operator"),
+    ("aws", "aws"),
+    ("failpoints", "failpoints --quick"),
     ("parity-api", "parity api"),
     ("parity-node", "parity node"),
     ("parity-loops", "parity loops"),
@@ -91,6 +94,8 @@ pub struct Flags {
 /// The attempts at each step, for one binary and one state of the sources.
 struct Results {
     dir: PathBuf,
+    /// The digest of `--previous`. A step that has passed with another binary has not passed.
+    previous: Option<String>,
 }
 
 pub fn run(flags: &Flags) -> Result<()> {
@@ -101,7 +106,7 @@ pub fn run(flags: &Flags) -> Result<()> {
     ensure!(preflight::is_root(), "the steps run real containers, which needs root");
 
     build::install_missing(Need::Cluster)?;
-    let (results, publication) = prepare()?;
+    let (results, publication) = prepare(previous.as_deref())?;
     eprintln!("logs and results: {}", results.dir.display());
 
     let xtask = env::current_exe()?;
@@ -136,28 +141,28 @@ pub fn run(flags: &Flags) -> Result<()> {
     Ok(())
 }
 
-fn prepare() -> Result<(Results, Option<Publication>)> {
+fn prepare(previous: Option<&Path>) -> Result<(Results, Option<Publication>)> {
     if let Some(binary) = env::var_os("XEBEC_BINARY") {
         eprintln!("checking $XEBEC_BINARY instead of a new package");
-        return Ok((Results::open(Path::new(&binary))?, None));
+        return Ok((Results::open(Path::new(&binary), previous)?, None));
     }
 
     profile::require_fresh()?;
-    let results = Results::open(&dist::packaged_binary()?)?;
+    let results = Results::open(&dist::packaged_binary()?, previous)?;
     let publication = Publication::keep(&build::root(), &dist::packages_dir(), &results.dir)?;
     Ok((results, publication))
 }
 
 impl Results {
     /// Keeps a copy of the binary, which a build during the run cannot replace.
-    fn open(binary: &Path) -> Result<Self> {
+    fn open(binary: &Path, previous: Option<&Path>) -> Result<Self> {
         let sources = shell::run("sh", &["-ec", HASH_SOURCES, &build::root().to_string_lossy()])?;
         let name = format!("{:.12}-{sources:.12}", digest(binary)?.trim_start_matches("sha256:"));
         let dir = std::path::absolute(build::cache_dir().join("release-check").join(name))?;
 
         fs::create_dir_all(&dir)?;
         write_atomically(&dir.join("xebec"), fs::read(binary)?, 0o755)?;
-        Ok(Self { dir })
+        Ok(Self { dir, previous: previous.map(digest).transpose()? })
     }
 
     /// A record that cannot be read counts as none, so the step runs again.
@@ -166,10 +171,22 @@ impl Results {
     }
 
     fn has_passed(&self, step: &str) -> bool {
-        self.attempts(step).last().is_some_and(|last| last["result"] == "passed")
+        self.result(step) == "passed"
+    }
+
+    fn result(&self, step: &str) -> &'static str {
+        let needs_previous = STEPS.iter().any(|(name, arguments)| *name == step && arguments.contains("PREVIOUS"));
+        match self.attempts(step).last() {
+            None => "not run",
+            Some(last) if needs_previous && last["previous"].as_str() != self.previous.as_deref() => "outdated",
+            Some(last) if last["result"] == "passed" => "passed",
+            Some(_) => "FAILED",
+        }
     }
 
     fn attempt(&self, step: &str, command: &mut Command) -> Result<()> {
+        Publication::remove_tag_message(&self.dir)?;
+
         let mut attempts = self.attempts(step);
         let log_name = format!("{step}-{}.log", attempts.len() + 1);
         let log = File::create(self.dir.join(&log_name))?;
@@ -180,7 +197,8 @@ impl Results {
         let result = if status.success() { "passed" } else { "FAILED" };
         eprintln!("{step}: {result}");
 
-        attempts.push(json!({"result": result, "minutes": started.elapsed().as_secs().div_ceil(60), "log": log_name}));
+        let minutes = started.elapsed().as_secs().div_ceil(60);
+        attempts.push(json!({"result": result, "minutes": minutes, "log": log_name, "previous": self.previous}));
         Ok(write_atomically(&self.dir.join(format!("{step}.json")), serde_json::to_vec(&attempts)?, 0o644)?)
     }
 
@@ -194,8 +212,8 @@ impl Results {
             let attempts = self.attempts(step);
             table += &match attempts.last() {
                 Some(last) => {
-                    let text = |key: &str| last[key].as_str().unwrap_or_default();
-                    row([step, text("result"), &attempts.len().to_string(), &last["minutes"].to_string(), text("log")])
+                    let log = last["log"].as_str().unwrap_or_default();
+                    row([step, self.result(step), &attempts.len().to_string(), &last["minutes"].to_string(), log])
                 }
                 None => row([step, "not run", "0", "-", "-"]),
             };
@@ -211,7 +229,7 @@ mod tests {
     #[test]
     fn the_last_attempt_counts_and_the_table_shows_that_there_were_two() {
         let dir = tempfile::tempdir().unwrap();
-        let results = Results { dir: dir.path().to_owned() };
+        let results = Results { dir: dir.path().to_owned(), previous: None };
         results.attempt("ingress", &mut Command::new("false")).unwrap();
         assert!(!results.has_passed("ingress"));
 
@@ -220,5 +238,28 @@ mod tests {
 
         let table = results.table().split_whitespace().collect::<Vec<_>>().join(" ");
         assert!(table.contains("tutorial not run 0 - - ingress passed 2"), "{table}");
+    }
+
+    #[test]
+    fn another_previous_release_outdates_only_the_steps_that_use_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let beside = |previous: &str| Results { dir: dir.path().to_owned(), previous: Some(previous.to_owned()) };
+        for step in ["ingress", "upgrade"] {
+            beside("wrong").attempt(step, &mut Command::new("true")).unwrap();
+        }
+
+        assert!(beside("wrong").has_passed("upgrade"));
+        assert_eq!(["ingress", "upgrade"].map(|step| beside("right").result(step)), ["passed", "outdated"]);
+    }
+
+    #[test]
+    fn a_further_attempt_withdraws_the_tags_message() {
+        let dir = tempfile::tempdir().unwrap();
+        let message = dir.path().join("tag-message");
+        fs::write(&message, "checked").unwrap();
+
+        let results = Results { dir: dir.path().to_owned(), previous: None };
+        results.attempt("ingress", &mut Command::new("false")).unwrap();
+        assert!(!message.exists());
     }
 }

@@ -1,12 +1,13 @@
 //! The files of a release, and the message of its tag. That has their checksums, so the workflow `release.yml` publishes only
 //! what has passed the check.
 
-use std::{fs, path::Path};
+use std::{fs, io, path::Path};
 
 use anyhow::{Context as _, Result};
 use xebec_machine::shell;
 
 const CHECKSUMS: &str = "SHA256SUMS";
+const TAG_MESSAGE: &str = "tag-message";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The packages of one commit.
@@ -37,7 +38,15 @@ impl Publication {
     /// To be called once every step has passed.
     pub(super) fn write_tag_message(&self, results: &Path) -> Result<()> {
         let message = format!("Xebec {VERSION}\n\nChecked commit: {}\n\n{}", self.commit, self.checksums);
-        Ok(fs::write(results.join("tag-message"), message)?)
+        Ok(fs::write(results.join(TAG_MESSAGE), message)?)
+    }
+
+    /// To be called before a step runs, since it may fail although it has passed before.
+    pub(super) fn remove_tag_message(results: &Path) -> io::Result<()> {
+        match fs::remove_file(results.join(TAG_MESSAGE)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
     }
 }
 

@@ -59,7 +59,7 @@ pub enum Scenario {
         #[command(flatten)]
         flags: Flags,
     },
-    /// Upgrade masters of release 0.3 that have edited configuration and manifests
+    /// Upgrade masters of an earlier release that have edited configuration and manifests
     UpgradeFiles {
         /// That release's `xebec`
         #[arg(long, value_name = "BINARY")]

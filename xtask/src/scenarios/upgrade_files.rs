@@ -1,8 +1,8 @@
-//! `cargo xtask upgrade-files`: a cluster of release 0.3, whose masters each have their own edited config.yaml and manifests, takes this
+//! `cargo xtask upgrade-files`: a cluster of an earlier release, whose masters have an edited config.yaml and manifests, takes this
 //! build. No edit may be lost, and no object written again.
 //!
 //! With `--differing`, m2 has one setting and one edit of a manifest that the others lack. Both must be reported and left alone until
-//! the operator decides.
+//! the operator decides. That needs release 0.3: later ones copy an edit to all masters.
 
 use std::{path::Path, sync::Arc};
 
