@@ -21,6 +21,9 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
+      - uses: actions/setup-node@v6
+        with:
+          node-version-file: dashboard/package.json
       - run: .github/as-root cargo xtask test
 
   tidy:
@@ -31,6 +34,13 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
+      - uses: actions/setup-node@v6
+        with:
+          node-version-file: dashboard/package.json
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: "25"
       - run: .github/as-root cargo xtask tidy
         env:
           XEBEC_NO_SKIP: "1"
