@@ -12,7 +12,6 @@
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, NS, PTR, SOA, SRV, TXT};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
-use std::str::FromStr;
 use xebec_node_core::dns::{self as records, Answer, Data, Records, TTL_SECONDS, Type};
 
 /// Largest answer over UDP without EDNS, in bytes (RFC 1035, 4.2.1).
@@ -72,7 +71,8 @@ pub(super) fn reply(records: &Records, ready: bool, packet: &[u8]) -> Reply {
         return with_code(answer, ResponseCode::Refused);
     }
 
-    let found = records.answer(&question.name().to_ascii(), kind(question.query_type()));
+    let asked = question.name().to_ascii();
+    let found = records.answer(&asked, kind(question.query_type()));
     if matches!(found, Answer::NotOurs) {
         answer.metadata.response_code = ResponseCode::Refused;
         return Reply::Forward(Box::new(answer));
@@ -82,7 +82,7 @@ pub(super) fn reply(records: &Records, ready: bool, packet: &[u8]) -> Reply {
     }
 
     answer.metadata.authoritative = true;
-    if fill(records, &mut answer, question, found).is_none() {
+    if fill(records, &mut answer, question, &asked, found).is_none() {
         // A name the cluster accepted but the wire does not: a Service cannot have such a one.
         return with_code(answer, ResponseCode::ServFail);
     }
@@ -138,17 +138,18 @@ fn kind(kind: RecordType) -> Type {
     }
 }
 
-fn fill(records: &Records, answer: &mut Message, question: &Query, found: Answer) -> Option<()> {
+/// `asked` is the question's name as text.
+fn fill(records: &Records, answer: &mut Message, question: &Query, asked: &str, found: Answer) -> Option<()> {
     match found {
         Answer::Found { mut answers, additionals } => {
             // Clients take the first address. Aliases keep their place before it.
             let aliases = answers.iter().take_while(|found| matches!(found.data, Data::Cname(_))).count();
             rand::seq::SliceRandom::shuffle(&mut answers[aliases..], &mut rand::rng());
 
-            let asked = question.name().to_ascii().trim_end_matches('.').to_ascii_lowercase();
             for found in &answers {
                 // The client's spelling is echoed, since some compare it (draft-vixie-dnsext-dns0x20).
-                let name = if found.name == asked { question.name().clone() } else { name(&found.name)? };
+                let is_asked = found.name.eq_ignore_ascii_case(asked.trim_end_matches('.'));
+                let name = if is_asked { question.name().clone() } else { name(&found.name)? };
                 answer.add_answer(record(records, name, &found.data)?);
             }
             for found in &additionals {
@@ -166,8 +167,9 @@ fn fill(records: &Records, answer: &mut Message, question: &Query, found: Answer
     Some(())
 }
 
+/// From its labels, since the parser of names takes as long as the rest of a negative response.
 fn name(text: &str) -> Option<Name> {
-    Name::from_str(&format!("{text}.")).ok()
+    Name::from_labels(text.split_terminator('.').map(str::as_bytes)).ok()
 }
 
 fn record(records: &Records, owner: Name, data: &records::Data) -> Option<Record> {

@@ -19,7 +19,7 @@ use xebec_client::connection_shares::ConnectionShares;
 use xebec_node_core::dns::Records;
 
 use super::forward::Forwarder;
-use super::message::{Reply, reply, udp_limit};
+use super::message::{Reply, UDP_BYTES, reply, udp_limit};
 
 /// Largest question over UDP, in bytes.
 const QUESTION_BYTES_MAX: usize = 4_096;
@@ -88,6 +88,12 @@ fn encode(message: &Message, limit: usize) -> Option<Vec<u8>> {
     with_answers(counts.partition_point(|count| with_answers(*count).is_some_and(|bytes| bytes.len() <= limit)))
 }
 
+/// Nearly all responses fit any client's limit, which then need not be read from its query.
+fn encode_for_udp(message: &Message, query: &[u8]) -> Option<Vec<u8>> {
+    let encoded = message.to_vec().ok()?;
+    if encoded.len() <= usize::from(UDP_BYTES) { Some(encoded) } else { encode(message, udp_limit(query)) }
+}
+
 /// Answers over UDP. Cluster names are answered at once; only forwarded ones need a task each.
 pub(super) async fn udp(socket: Arc<UdpSocket>, responder: Arc<Responder>) {
     let shares = ConnectionShares::new(FORWARDS_MAX);
@@ -110,7 +116,7 @@ pub(super) async fn udp(socket: Arc<UdpSocket>, responder: Arc<Responder>) {
         match responder.reply(packet) {
             Reply::None => {}
             Reply::Now(message) => {
-                if let Some(answer) = encode(&message, udp_limit(packet)) {
+                if let Some(answer) = encode_for_udp(&message, packet) {
                     send(&socket, &answer, client).await;
                 }
             }
