@@ -5,6 +5,7 @@
 
 use k8s_openapi::api::core::v1::NodeSystemInfo;
 use nix::sys::stat::{major, minor};
+use xebec_metrics::text;
 use xebec_node_core::pod;
 
 use super::{exposition::Exposition, metrics::start_seconds};
@@ -24,6 +25,8 @@ const DISK_COUNTERS: [&str; 4] = ["reads_bytes", "writes_bytes", "reads", "write
 struct Series<'a> {
     metrics: &'a mut Exposition,
     labels: Labels<'a>,
+    /// Most series have no further label, and share this.
+    rendered_labels: String,
     now_seconds: i64,
 }
 
@@ -48,13 +51,14 @@ pub(super) fn render(snapshot: &Snapshot, cores: usize, info: &NodeSystemInfo) -
     metrics.add("container_scrape_error", &[], 0.0);
 
     let labels = Labels { id: "/", ..Labels::default() };
-    let mut series = Series { metrics: &mut metrics, labels, now_seconds: snapshot.time.as_second() };
+    let rendered_labels = labels.render(&[]);
+    let mut series = Series { metrics: &mut metrics, labels, rendered_labels, now_seconds: snapshot.time.as_second() };
     series.add_cgroup(&snapshot.machine);
     series.add_network(&snapshot.interfaces);
     series.add_file_systems(snapshot);
 
     if let Some((path, cgroup)) = &snapshot.all_pods {
-        series.labels.id = path;
+        series.set_labels(Labels { id: path, ..labels });
         series.add_cgroup(cgroup);
     }
     for stats in &snapshot.pods {
@@ -63,9 +67,9 @@ pub(super) fn render(snapshot: &Snapshot, cores: usize, info: &NodeSystemInfo) -
     metrics
 }
 
-impl<'a> Series<'a> {
-    fn add(&mut self, metric: &str, further: &[(&str, &str)], value: f64) {
-        let Labels { container, id, image, name, namespace, pod } = self.labels;
+impl Labels<'_> {
+    fn render(self, further: &[(&str, &str)]) -> String {
+        let Self { container, id, image, name, namespace, pod } = self;
         let own = [
             ("container", container),
             ("id", id),
@@ -76,17 +80,29 @@ impl<'a> Series<'a> {
         ];
         let mut labels = [&own, further].concat();
         labels.sort_unstable();
-        self.metrics.add(&format!("container_{metric}"), &labels, value);
+        text::label_set(&labels)
+    }
+}
+
+impl<'a> Series<'a> {
+    fn set_labels(&mut self, labels: Labels<'a>) {
+        self.labels = labels;
+        self.rendered_labels = labels.render(&[]);
+    }
+
+    fn add(&mut self, metric: &str, further: &[(&str, &str)], value: f64) {
+        let labels = if further.is_empty() { &self.rendered_labels } else { &self.labels.render(further) };
+        self.metrics.add_rendered(&["container_", metric].concat(), labels, value);
     }
 
     fn add_pod(&mut self, stats: &'a PodStats, sandbox_image: &'a str) {
         let pod = &*stats.pod;
         let of_pod =
             Labels { id: &stats.path, namespace: pod::namespace(pod), pod: pod::name(pod), ..Labels::default() };
-        self.labels = of_pod;
+        self.set_labels(of_pod);
         self.add_cgroup(&stats.cgroup);
 
-        self.labels = Labels { id: &stats.sandbox.path, image: sandbox_image, name: &stats.sandbox.id, ..of_pod };
+        self.set_labels(Labels { id: &stats.sandbox.path, image: sandbox_image, name: &stats.sandbox.id, ..of_pod });
         self.add_network(&stats.interfaces);
         if let Some(cgroup) = &stats.sandbox.cgroup {
             self.add_cgroup(cgroup);
@@ -96,7 +112,7 @@ impl<'a> Series<'a> {
             let container = each.stats.usage.container.as_str();
             let image = pod::container_status(pod, container).map(|status| status.image.as_str());
             let image = image.or_else(|| pod::container(pod, container)?.image.as_deref()).unwrap_or_default();
-            self.labels = Labels { container, id: &each.path, image, name: &each.stats.id, ..of_pod };
+            self.set_labels(Labels { container, id: &each.path, image, name: &each.stats.id, ..of_pod });
 
             let created_seconds = start_seconds(pod, container).unwrap_or(each.cgroup.created_seconds);
             self.add_cgroup(&CgroupStats { created_seconds, ..each.cgroup.clone() });

@@ -13,9 +13,10 @@ type Labels<'a> = [(&'a str, &'a str)];
 /// Samples by metric name, in any order.
 #[derive(Default)]
 pub(crate) struct Exposition {
-    families: BTreeMap<String, (&'static str, String)>,
-    /// In milliseconds since the epoch.
-    timestamp: Option<i64>,
+    /// Each family's header and samples.
+    families: BTreeMap<String, String>,
+    /// What follows each value: nothing, or a space and the milliseconds since the epoch.
+    timestamp: String,
     /// Further metrics, in the text format.
     appended: String,
 }
@@ -23,30 +24,32 @@ pub(crate) struct Exposition {
 impl Exposition {
     /// An exposition whose samples all carry this time.
     pub(super) fn at(time: jiff::Timestamp) -> Self {
-        Self { timestamp: Some(time.as_millisecond()), ..Self::default() }
+        Self { timestamp: format!(" {}", time.as_millisecond()), ..Self::default() }
     }
 
     /// Adds a sample: a counter if its name ends in `_total`, else a gauge. Labels keep their order.
     pub(super) fn add(&mut self, name: &str, labels: &Labels<'_>, value: f64) {
-        self.add_rendered(
-            name,
-            if name.ends_with("_total") { "counter" } else { "gauge" },
-            &text::label_set(labels),
-            value,
-        );
+        self.add_rendered(name, &text::label_set(labels), value);
+    }
+
+    /// As [`Self::add`], with labels that [`text::label_set`] has rendered once for many samples.
+    pub(super) fn add_rendered(&mut self, name: &str, labels: &str, value: f64) {
+        self.add_of_kind(name, if name.ends_with("_total") { "counter" } else { "gauge" }, labels, value);
     }
 
     /// Adds the counters whose names begin with `prefix`.
     pub(super) fn add_counters(&mut self, counters: &Counters, prefix: &str) {
         for (name, labels, count) in counters.series(prefix) {
-            self.add_rendered(name, "counter", &labels, count as f64);
+            self.add_of_kind(name, "counter", &labels, count as f64);
         }
     }
 
-    fn add_rendered(&mut self, name: &str, kind: &'static str, labels: &str, value: f64) {
-        let timestamp = self.timestamp.map(|millis| format!(" {millis}")).unwrap_or_default();
-        self.families.entry(name.to_owned()).or_insert((kind, String::new())).1 +=
-            &format!("{name}{labels} {value}{timestamp}\n");
+    fn add_of_kind(&mut self, name: &str, kind: &str, labels: &str, value: f64) {
+        let family = match self.families.get_mut(name) {
+            Some(family) => family,
+            None => self.families.entry(name.to_owned()).or_insert(text::header(name, kind, "")),
+        };
+        family.extend([name, labels, " ", &value.to_string(), &self.timestamp, "\n"]);
     }
 
     pub(super) fn append(&mut self, text: String) {
@@ -54,8 +57,8 @@ impl Exposition {
     }
 
     pub(super) fn text(&self) -> String {
-        let families = self.families.iter().map(|(name, (kind, samples))| text::header(name, kind, "") + samples);
-        families.collect::<String>() + &self.appended
+        let parts: Vec<&str> = self.families.values().chain([&self.appended]).map(String::as_str).collect();
+        parts.concat()
     }
 
     pub(super) fn response(&self) -> Response<Body> {

@@ -103,7 +103,7 @@ impl Cpu {
         let stat = |key: &str| values.get(key).copied().unwrap_or(0);
         let number = |file: &str| host::number(&dir.join(file));
 
-        let max = fs::read_to_string(dir.join("cpu.max")).unwrap_or_default();
+        let max = host::read(dir.join("cpu.max")).unwrap_or_default();
         let of_max = |index| max.split_whitespace().nth(index)?.parse().ok();
         // As cAdvisor: the range of weights, 1 to 10,000, stands for that of shares, 2 to 262,144.
         let of_weight = number("cpu.weight").map(|weight| 2 + weight.saturating_sub(1) * 262_142 / 9_999);

@@ -2,11 +2,14 @@
 
 use std::{
     collections::BTreeMap,
-    fs,
-    io::{Seek as _, SeekFrom},
+    fs::{self, File},
+    io::{Read as _, Seek as _, SeekFrom},
     os::unix::fs::{FileTypeExt as _, MetadataExt},
     path::Path,
 };
+
+/// Most files of /proc and /sys fit in this.
+const PAGE_BYTES: usize = 4096;
 
 /// Allocated disk space.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,7 +35,7 @@ impl FileSystem {
         let Ok(metadata) = fs::metadata(path) else { return Self::default() };
 
         if metadata.file_type().is_block_device() {
-            let bytes = fs::File::open(path).and_then(|mut device| device.seek(SeekFrom::End(0))).unwrap_or(0);
+            let bytes = File::open(path).and_then(|mut device| device.seek(SeekFrom::End(0))).unwrap_or(0);
             return Self { id: metadata.rdev(), capacity: DiskUsage { bytes, inodes: 0 }, ..Self::default() };
         }
 
@@ -59,7 +62,7 @@ pub(crate) struct Interface {
 
 /// The interfaces in the network namespace of a process, without loopback and the host's ends of pods' links.
 pub(crate) fn interfaces(pid: &str) -> Vec<Interface> {
-    parse_interfaces(&fs::read_to_string(format!("/proc/{pid}/net/dev")).unwrap_or_default())
+    parse_interfaces(&read(format!("/proc/{pid}/net/dev")).unwrap_or_default())
 }
 
 fn parse_interfaces(text: &str) -> Vec<Interface> {
@@ -73,15 +76,25 @@ fn parse_interfaces(text: &str) -> Vec<Interface> {
     text.lines().filter_map(interface).collect()
 }
 
-/// The first number in a file.
+/// Reads a file of /proc or /sys. A scrape reads thousands, and most of its time is their system calls. `fs::read_to_string` would
+/// add one for the file's size, which these do not have, and begin with reads of a few bytes.
+pub(super) fn read(path: impl AsRef<Path>) -> Option<String> {
+    let mut text = String::with_capacity(PAGE_BYTES);
+    File::open(path).ok()?.take(u64::MAX).read_to_string(&mut text).ok()?;
+    Some(text)
+}
+
+/// The first number in a file, in one read.
 pub(crate) fn number(path: &Path) -> Option<u64> {
-    fs::read_to_string(path).ok()?.split_whitespace().next()?.parse().ok()
+    let mut start = [0; 64];
+    let length = File::open(path).ok()?.read(&mut start).ok()?;
+    str::from_utf8(&start[..length]).ok()?.split_whitespace().next()?.parse().ok()
 }
 
 /// A cgroup file with one `key number` on each line.
 pub(crate) fn key_values(path: &Path) -> BTreeMap<String, u64> {
     let entry = |line: &str| line.split_once(' ').and_then(|(key, value)| Some((key.to_owned(), value.parse().ok()?)));
-    fs::read_to_string(path).unwrap_or_default().lines().filter_map(entry).collect()
+    read(path).unwrap_or_default().lines().filter_map(entry).collect()
 }
 
 /// A cgroup's I/O by device number: bytes read, bytes written, reads and writes. On cgroup v2 or v1.
@@ -92,7 +105,7 @@ pub(crate) fn disk_io(cgroup: &Path) -> BTreeMap<String, [u64; 4]> {
         ("blkio.throttle.io_service_bytes", &["Read", "Write"], 0),
         ("blkio.throttle.io_serviced", &["Read", "Write"], 2),
     ] {
-        for line in fs::read_to_string(cgroup.join(file)).unwrap_or_default().lines() {
+        for line in read(cgroup.join(file)).unwrap_or_default().lines() {
             let words: Vec<&str> = line.split([' ', '=']).collect();
             for pair in words.windows(2) {
                 if let Some(index) = keys.iter().position(|key| *key == pair[0]) {
@@ -130,12 +143,12 @@ pub(crate) fn oom_kills(cgroup: &Path) -> u64 {
 }
 
 pub(crate) fn processes_in(cgroup: &Path) -> u64 {
-    fs::read_to_string(cgroup.join("cgroup.procs")).map_or(0, |pids| pids.lines().count() as u64)
+    read(cgroup.join("cgroup.procs")).map_or(0, |pids| pids.lines().count() as u64)
 }
 
 /// The number of processes and threads on the machine.
 pub(crate) fn processes() -> u64 {
-    let text = fs::read_to_string("/proc/loadavg").unwrap_or_default();
+    let text = read("/proc/loadavg").unwrap_or_default();
     text.split_once('/').and_then(|(_, rest)| rest.split(' ').next()?.parse().ok()).unwrap_or(0)
 }
 

@@ -1,8 +1,10 @@
 //! Pressure stall information (PSI, KEP-4205): how long a cgroup's tasks have waited for CPU, memory and I/O.
 
-use std::{fs, path::Path};
+use std::path::Path;
 
 use serde::Serialize;
+
+use super::host;
 
 /// One line of a pressure file, with the field names of the summary API.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
@@ -33,7 +35,7 @@ impl Stalls {
     /// Empty on cgroup v1, and if the kernel has PSI turned off.
     pub(crate) fn of(cgroup: &Path) -> Self {
         let read = |resource: &'static str| {
-            let text = fs::read_to_string(cgroup.join(format!("{resource}.pressure"))).ok()?;
+            let text = host::read(cgroup.join(format!("{resource}.pressure")))?;
             Some((resource, Psi::parse(&text)?))
         };
         Self(["cpu", "memory", "io"].into_iter().filter_map(read).collect())
@@ -62,6 +64,8 @@ impl Stall {
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use std::fs;
+
     use super::*;
 
     /// Of a cgroup whose tasks have waited 2.5 s for I/O, and 0.5 s all at once.
