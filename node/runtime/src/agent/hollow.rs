@@ -1,6 +1,6 @@
 //! A hollow node: a kubelet whose pods are simulated. Many share one process, so none touches the machine or its network.
 
-use std::{net::Ipv4Addr, sync::Arc};
+use std::{net::Ipv4Addr, sync::Arc, time::Duration};
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use tokio_util::sync::CancellationToken;
@@ -19,6 +19,11 @@ use crate::{
     objects::NoObjects,
     volumes::{HollowVolumes, local},
 };
+
+/// The nodes whose pods a process syncs again within the usual period. More nodes stretch it.
+const NODES_PER_RESYNC_PERIOD: u32 = 100;
+/// A token of one hour is still renewed before it expires.
+const RESYNC_PERIOD_MAX: Duration = Duration::from_mins(10);
 
 /// Runs one hollow node until `stop`.
 pub(crate) async fn run(flags: Flags, name: String, identity: Identity, stop: CancellationToken) -> Result<(), Error> {
@@ -48,7 +53,14 @@ fn settings(agent: &Agent) -> Result<Settings, Error> {
     let objects = if agent.flags.hollow_nodes.hollow_watches { agent.api_objects()? } else { Arc::new(NoObjects) };
 
     let shared = agent.settings(runtime, Arc::new(HollowVolumes), objects)?;
-    Ok(Settings { host: HostKind::Hollow, containers_exit: false, ..shared })
+    let resync_period = stretched(shared.resync_period, agent.flags.hollow.unwrap_or(1));
+    Ok(Settings { host: HostKind::Hollow, containers_exit: false, resync_period, ..shared })
+}
+
+/// Syncing an unchanged pod sends no request, so it is no part of the load that hollow nodes simulate. But for 100,000 pods it
+/// would take most of a core.
+fn stretched(resync_period: Duration, nodes: u32) -> Duration {
+    (resync_period * nodes.div_ceil(NODES_PER_RESYNC_PERIOD).max(1)).min(RESYNC_PERIOD_MAX)
 }
 
 /// A runtime that gives pods addresses of the Node's `podCIDR`, as a CNI plugin would.
@@ -69,4 +81,15 @@ async fn follow_api(kubelet: Arc<Kubelet>, pods: Cache<Pod>, nodes: Cache<Node>)
     pods.synced().await;
     nodes.synced().await;
     kubelet.follow(&pods);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_many_nodes_in_a_process_sync_their_pods_less_often() {
+        let minutes = |nodes| stretched(Duration::from_mins(1), nodes).as_secs() / 60;
+        assert_eq!([1, 100, 101, 1000, u32::MAX].map(minutes), [1, 1, 2, 10, 10]);
+    }
 }

@@ -25,8 +25,6 @@ use crate::{
     volumes::{Mounted, VolumeError, VolumeRequest, mount_table},
 };
 
-/// Time between two refreshes without a change: for tokens and certificates, and for CSI drivers that republish or expand.
-const REFRESH_PERIOD: Duration = Duration::from_secs(60);
 /// First and longest pause after a failure.
 const RETRY_FIRST: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(30);
@@ -149,7 +147,7 @@ impl VolumeTask {
                 Ok(()) if self.volume.empty_dir.is_some() || self.volume.host_path.is_some() => return,
                 Ok(()) => {
                     retry = RETRY_FIRST;
-                    REFRESH_PERIOD
+                    shared.kubelet.settings.resync_period
                 }
                 Err(error) => {
                     shared.report(&pod, &error);

@@ -1,6 +1,6 @@
 //! Everything that a kubelet is started with.
 
-use std::{net::IpAddr, path::PathBuf, sync::Arc};
+use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Node, Service};
@@ -28,6 +28,9 @@ use crate::{
     runtime::Runtime,
     volumes::{LocalVolumes, Volumes},
 };
+
+/// A kubelet's `syncFrequency`.
+const RESYNC_PERIOD: Duration = Duration::from_secs(60);
 
 /// What a kubelet's pods run on.
 #[derive(Clone, Copy, Debug)]
@@ -124,6 +127,9 @@ pub struct Settings {
     pub restart_delay_max: SignedDuration,
     /// Whether a container can end without the kubelet, which then has to relist often. A hollow node's cannot.
     pub containers_exit: bool,
+    /// Time after which an unchanged pod is synced again, and its volumes are refreshed: for tokens and certificates, and for CSI
+    /// drivers that republish or expand.
+    pub resync_period: Duration,
     /// The host IDs for user namespaces.
     pub id_pool: IdPool,
     /// The sizes that the kernel supports.
@@ -195,6 +201,7 @@ impl Settings {
             cgroup_policy: cgroup::Policy::default(),
             restart_delay_max: backoff::DELAY_MAX,
             containers_exit: true,
+            resync_period: RESYNC_PERIOD,
             id_pool: IdPool::default(),
             huge_page_sizes: Vec::new(),
             is_cgroup_v2: false,

@@ -17,7 +17,7 @@ use super::{
     config::{self, ContainerInputs},
     hooks::Hook,
     images::ImageRequest,
-    worker::{RESYNC_PERIOD, Step, Worker},
+    worker::{Step, Worker},
 };
 use crate::cri::user_namespace;
 
@@ -105,7 +105,8 @@ impl Worker {
     /// A lasting failure is recorded again from time to time, since Events expire.
     fn record_failure(&self, step: &Step, name: &str, failure: &NotStarted, is_new: bool) {
         let mut starts = self.starts.lock();
-        if is_new || starts.recorded.get(name).is_none_or(|time| time.elapsed() >= RESYNC_PERIOD) {
+        if is_new || starts.recorded.get(name).is_none_or(|time| time.elapsed() >= self.kubelet.settings.resync_period)
+        {
             starts.recorded.insert(name.to_owned(), Instant::now());
             for (reason, message) in &failure.events {
                 let kind = if *reason == "BackOff" { EventType::Normal } else { EventType::Warning };

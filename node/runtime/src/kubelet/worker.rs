@@ -1,7 +1,7 @@
 //! The pod worker: one task for each pod, which syncs it until it is deleted.
 //!
 //! A step observes the pod and the container runtime, plans, publishes the status, and acts. The worker then steps
-//! again, or waits for an update, a wake-up or a timer, at most `RESYNC_PERIOD`. A pod is admitted once, runs,
+//! again, or waits for an update, a wake-up or a timer, at most the resync period. A pod is admitted once, runs,
 //! terminates, and is finished: its devices, claims, volumes and cgroup are released. Only a deleted pod's worker
 //! exits.
 //!
@@ -49,8 +49,6 @@ use crate::{dra::DraError, metrics, restart::COMPONENT, runtime::RuntimeError, v
 /// First and longest pause after a step failed (upstream's sandbox and sync back-off in short).
 const RETRY_FIRST: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// Time after which an unchanged pod is synced again.
-pub(super) const RESYNC_PERIOD: Duration = Duration::from_secs(60);
 /// Pause before a pod's cgroup limits are written again after a failure.
 const CGROUP_RETRY: Duration = Duration::from_secs(5);
 /// Time between two measurements of a pod that has a limit of local storage.
@@ -198,7 +196,7 @@ impl Worker {
             self.failures = if stepped.is_ok() { 0 } else { self.failures.saturating_add(1) };
             match stepped {
                 Ok(Next::Again) => {}
-                Ok(Next::Wait(None)) => self.wait(RESYNC_PERIOD).await,
+                Ok(Next::Wait(None)) => self.wait(Duration::MAX).await,
                 Ok(Next::Wait(Some(until))) => {
                     self.wait(until.duration_since(self.now()).try_into().unwrap_or_default()).await
                 }
@@ -247,7 +245,7 @@ impl Worker {
             Ok(()) = self.updates.changed() => {}
             Ok(()) = self.resources.changes.changed(), if depends_on_others => {}
             () = self.wake.notified() => {}
-            () = tokio::time::sleep(pause.min(RESYNC_PERIOD)) => {}
+            () = tokio::time::sleep(pause.min(self.kubelet.settings.resync_period)) => {}
         }
     }
 
