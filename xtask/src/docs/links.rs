@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 pub fn broken(pages: &BTreeMap<String, String>, is_file: impl Fn(&str) -> bool) -> Vec<String> {
     let mut broken = Vec::new();
     for (page, html) in pages {
-        for link in links(html).filter(|link| !link.contains(':')) {
+        for link in links(html).filter(|link| !has_scheme(link)) {
             let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
             let target = if file.is_empty() { page.clone() } else { resolve(page, file) };
 
@@ -20,6 +20,10 @@ pub fn broken(pages: &BTreeMap<String, String>, is_file: impl Fn(&str) -> bool) 
         }
     }
     broken
+}
+
+fn has_scheme(link: &str) -> bool {
+    link.split_once(':').is_some_and(|(scheme, _)| scheme.chars().all(|c| c.is_ascii_alphabetic()))
 }
 
 /// The path of the file that a relative link on `page` names.
@@ -66,6 +70,7 @@ mod tests {
         assert_eq!(broken_in(r#"<a href="top.html">"#), ["docs/page.html: top.html"]);
         assert_eq!(broken_in(r#"<a href="../../top.html">"#), ["docs/page.html: ../../top.html"]);
         assert_eq!(broken_in(r#"<a href="../top.html#port">"#), ["docs/page.html: ../top.html#port"]);
+        assert_eq!(broken_in(r#"<a href="lost.html#a:b">"#), ["docs/page.html: lost.html#a:b"]);
         assert_eq!(broken_in(r#"<img src="lost.svg">"#), ["docs/page.html: lost.svg"]);
     }
 }

@@ -18,7 +18,9 @@ pub fn check() -> Result<Vec<String>> {
         let mut imports = Imports::new();
         for (path, code) in tokens::product_code(sources)? {
             let module = path.iter().next().unwrap_or_default().to_string_lossy();
-            imports.extend(imports_of(module.trim_end_matches(".rs"), code));
+            let is_top_level = path.iter().skip(1).all(|part| part == "mod.rs");
+            let roots: &[&str] = if is_top_level { &["crate", "super"] } else { &["crate"] };
+            imports.extend(imports_of(module.trim_end_matches(".rs"), roots, code));
         }
 
         for (module, other) in in_cycles(imports) {
@@ -28,10 +30,11 @@ pub fn check() -> Result<Vec<String>> {
     Ok(violations)
 }
 
-fn imports_of(module: &str, code: TokenStream) -> Imports {
+/// `roots` are the words by which this code names the crate.
+fn imports_of(module: &str, roots: &[&str], code: TokenStream) -> Imports {
     let mut others = Vec::new();
     tokens::each_level(code, |level| {
-        for path in level.windows(4).filter(|path| is_word(&path[0], &["crate"]) && is_punct(&path[1], ':')) {
+        for path in level.windows(4).filter(|path| is_word(&path[0], roots) && is_punct(&path[1], ':')) {
             let list = inside(&path[3], Delimiter::Brace).unwrap_or_else(|| path[3..].to_vec());
             others.extend(tokens::items(&list).map(|item| item[0].to_string()));
         }
@@ -59,11 +62,11 @@ mod tests {
 
     #[test]
     fn a_cycle_through_a_list_and_a_path_is_found() {
-        let mut imports = imports_of("a", quote! { use crate::{b::B, leaf}; });
-        imports.extend(imports_of("b", quote! { pub(crate) fn f() { crate::c::f(crate::b::B) } }));
+        let mut imports = imports_of("a", &["crate"], quote! { use crate::{b::B, leaf}; });
+        imports.extend(imports_of("b", &["crate"], quote! { pub(crate) fn f() { crate::c::f(crate::b::B) } }));
         assert_eq!(in_cycles(imports.clone()), Imports::new());
 
-        imports.extend(imports_of("c", quote! { use crate::a; }));
+        imports.extend(imports_of("c", &["crate", "super"], quote! { use super::a; }));
         assert_eq!(in_cycles(imports).len(), 3);
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fs};
 
 use anyhow::Result;
 
-use super::sources::rust_files;
+use super::sources::{lines_without_tests, rust_files};
 use crate::build;
 
 /// Lines a file may have, its tests not counted.
@@ -36,10 +36,6 @@ fn violation(path: &str, lines: usize, allowance: Option<usize>) -> Option<Strin
     }
 }
 
-fn lines_without_tests(text: &str) -> usize {
-    text.lines().take_while(|line| line.trim() != "#[cfg(test)]").count()
-}
-
 fn parse(text: &str) -> BTreeMap<String, usize> {
     let pair = |line: &str| {
         let (path, lines) = line.split_once(' ')?;
@@ -50,7 +46,7 @@ fn parse(text: &str) -> BTreeMap<String, usize> {
 
 #[cfg(test)]
 mod tests {
-    use super::{lines_without_tests, violation};
+    use super::violation;
 
     #[test]
     fn long_files_and_stale_allowances_are_found() {
@@ -63,6 +59,5 @@ mod tests {
     fn short_files_and_kept_allowances_pass() {
         assert_eq!(violation("a.rs", 600, None), None);
         assert_eq!(violation("a.rs", 700, Some(700)), None);
-        assert_eq!(lines_without_tests("a\nb\n#[cfg(test)]\nmod tests {}\n"), 2);
     }
 }

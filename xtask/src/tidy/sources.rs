@@ -18,6 +18,9 @@ const IMPURE: [&str; 8] = [
     "Timestamp::now",
 ];
 
+/// The same in a list of imports from `std`.
+const IMPURE_MODULES: [&str; 4] = ["env", "fs", "process", "thread"];
+
 /// The product's clients of the API.
 const CLIENTS: [&str; 6] = ["client/", "controllers/", "dashboard/", "installer/", "node/", "scheduler/"];
 
@@ -37,16 +40,22 @@ fn violations_in(path: &str, text: &str) -> Vec<String> {
     let test_file = path.contains("/tests/") || path.ends_with("/tests.rs") || path.ends_with("_tests.rs");
 
     let mut violations = Vec::new();
-    let mut in_tests = test_file;
+    let product_lines = if test_file { 0 } else { lines_without_tests(text) };
+    let mut in_std_import = false;
     for (number, line) in text.lines().enumerate() {
-        in_tests |= line.trim() == "#[cfg(test)]";
+        let in_tests = number >= product_lines;
         let code = line.split("//").next().unwrap_or_default();
         let at = format!("{path}:{}", number + 1);
+
+        in_std_import |= code.trim_start().starts_with("use std::{");
+        let imports_effects =
+            in_std_import && code.split([' ', '{', '}', ',', ':']).any(|word| IMPURE_MODULES.contains(&word));
+        in_std_import &= !code.contains(';');
 
         if in_tests && (sleeps(code) || code.trim_start().starts_with("#[ignore")) {
             violations.push(format!("{at}: a test must wait for a condition, not sleep, and is never ignored"));
         }
-        if pure && !in_tests && IMPURE.iter().any(|word| code.contains(word)) {
+        if pure && !in_tests && (imports_effects || IMPURE.iter().any(|word| code.contains(word))) {
             violations.push(format!("{at}: pure code must not use the clock, the environment, files or threads"));
         }
         if is_client && !in_tests && formats_url(code) {
@@ -54,6 +63,17 @@ fn violations_in(path: &str, text: &str) -> Vec<String> {
         }
     }
     violations
+}
+
+/// The lines before the file's module of tests. Other items for tests, such as `mod tests;`, may stand anywhere.
+pub fn lines_without_tests(text: &str) -> usize {
+    let lines: Vec<_> = text.lines().collect();
+    let opens_module = |line: &str| line.split(' ').take(2).any(|word| word == "mod") && line.ends_with('{');
+    let item_after = |at: usize| lines[at..].iter().find(|line| !line.starts_with("#["));
+
+    let start = (0..lines.len())
+        .find(|at| lines[*at] == "#[cfg(test)]" && item_after(*at).is_some_and(|item| opens_module(item)));
+    start.unwrap_or(lines.len())
 }
 
 /// Every Rust source of the checkout.
@@ -107,6 +127,24 @@ mod tests {
         assert_eq!(violations_in("node/core/src/dns_tests.rs", WAITING).len(), 1);
         assert!(violations_in("chaos/clock/tests/a.rs", SYSTEM_CALL).is_empty());
         assert_eq!(violations_in("node/runtime/src/a.rs", "#[cfg(test)]\nmod tests {\n#[ignore]\n}\n").len(), 1);
+    }
+
+    #[test]
+    fn only_a_module_with_a_body_begins_the_tests() {
+        let clock = "let t = Instant::now();\n";
+        for (item, violations) in
+            [("mod tests;", 1), ("fn sample() {", 1), ("mod tests {", 0), ("pub(crate) mod fake {", 0)]
+        {
+            let text = format!("#[cfg(test)]\n{item}\n{clock}");
+            assert_eq!(violations_in("store/core/src/a.rs", &text).len(), violations, "{item}");
+        }
+    }
+
+    #[test]
+    fn effects_are_found_in_a_list_of_imports() {
+        assert_eq!(violations_in("store/core/src/a.rs", "use std::{fmt, fs};\n").len(), 1);
+        assert_eq!(violations_in("store/core/src/a.rs", "use std::{\n    fmt,\n    process::exit,\n};\n").len(), 1);
+        assert!(violations_in("node/core/src/a.rs", "use std::{fmt, mem};\nuse crate::{env, pod};\n").is_empty());
     }
 
     #[test]
