@@ -12,7 +12,7 @@ use xebec_machine::shell;
 use crate::{build, dependency_tree};
 
 /// What decides how every package is built or tested.
-const SHARED: [&str; 8] = [
+const SHARED: [&str; 11] = [
     "Cargo.toml",
     "Cargo.lock",
     "rust-toolchain.toml",
@@ -20,7 +20,10 @@ const SHARED: [&str; 8] = [
     ".config",
     "xtask/features",
     "xtask/src/build.rs",
+    "xtask/src/dashboard.rs",
+    "xtask/src/failpoints/build.rs",
     "xtask/src/rocksdb.rs",
+    "xtask/src/tests",
 ];
 
 struct Package {

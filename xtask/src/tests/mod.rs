@@ -123,7 +123,10 @@ pub fn run(flags: &Flags) -> Result<()> {
 
     let result = run_all(flags);
     let skipped = fs::read_to_string(&log).with_context(|| format!("failed to read {}", log.display()))?;
-    println!("{}", skip_summary(&skipped));
+    // A run that has stopped early has left out more than it lists.
+    if result.is_ok() || !skipped.is_empty() {
+        println!("{}", skip_summary(&skipped));
+    }
     result
 }
 
@@ -155,6 +158,9 @@ fn run_all(flags: &Flags) -> Result<()> {
         flags.quick || preflight::is_root(),
         "tests with containers need root; `cargo xtask test --quick` runs the others"
     );
+    if flags.quick {
+        list_as_skipped("the tests with containers, clusters and a browser", &Error::msg("--quick"))?;
+    }
     build::install_missing(if flags.quick { Need::Build } else { Need::Cluster })?;
     build::install_optional(&PROGRAMS);
 
