@@ -56,8 +56,13 @@ pub fn run(flags: &Flags) -> Result<()> {
     build_packages(flags.arch.map_or_else(Architecture::native, Ok)?, flags.portable).map(drop)
 }
 
-/// Builds this machine's packages, and returns the binary that the Debian package installs.
+/// Builds this machine's packages in place of all others, and returns the binary that the Debian package installs.
 pub fn packaged_binary() -> Result<PathBuf> {
+    // Files of an earlier run would get checksums too, and be published as checked.
+    if packages_dir().exists() {
+        fs::remove_dir_all(packages_dir())?;
+    }
+
     let Packages { deb, .. } = build_packages(Architecture::native()?, true)?;
     let root = build::target_dir().join("unpacked");
     shell::run("dpkg-deb", &["--extract", &deb.to_string_lossy(), &root.to_string_lossy()])?;

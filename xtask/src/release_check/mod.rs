@@ -74,8 +74,10 @@ const STEPS: [(&str, &str); 49] = [
     ("network", "conformance --set network --out OUT"),
     ("autoscaling", "conformance --set autoscaling --focus light.*from.1.pod --out OUT"),
 ];
-/// Hashes the checkout as it is, committed or not, without the pages that no step reads.
-const HASH_SOURCES: &str = "cd \"$0\"; { git ls-files -zco --exclude-standard ':!*.md'; printf 'docs/tutorial.md\\0'; } \
+/// Hashes the checkout as it is, committed or not, without the pages that no step reads. The pipeline would hide a
+/// failure of git.
+const HASH_SOURCES: &str = "cd \"$0\"; git ls-files --error-unmatch Cargo.toml >/dev/null
+    { git ls-files -zco --exclude-standard ':!*.md'; printf 'docs/tutorial.md\\0'; } \
     | sort -z | xargs -0 sha256sum 2>&1 | sha256sum";
 
 #[derive(Args)]

@@ -99,8 +99,9 @@ pub fn run(testbed: &mut Testbed, previous: &Path, faults: &FaultFlags) -> Resul
         recorded = upgrade_journal::change(&masters, &writer)?;
         upgrade.go_back(&newer_containers)
     })?;
-    upgrade.finish(writes.longest_gap)?;
-    upgrade.go_forward_again(recorded)
+    upgrade.check_last_release(writes.longest_gap)?;
+    upgrade.go_forward_again(recorded)?;
+    upgrade.finish(writes.longest_gap)
 }
 
 /// A build during the run cannot replace the copy, and the hosts share it by hard links.
@@ -194,7 +195,7 @@ impl Upgrade<'_> {
         self.check("the masters run the last release", OLDEST_VERSION)
     }
 
-    fn finish(&self, longest_write_gap: Duration) -> Result<()> {
+    fn check_last_release(&self, longest_write_gap: Duration) -> Result<()> {
         for master in self.masters {
             self.writer.require_all_on(master)?;
             for path in NEWER_OBJECTS {
@@ -207,7 +208,10 @@ impl Upgrade<'_> {
         self.testbed.report(&format!(
             "the last release reads the newer objects, and a new pod has the old volume; writes paused for at most {longest_write_gap:.1?}"
         ));
+        Ok(())
+    }
 
+    fn finish(&self, longest_write_gap: Duration) -> Result<()> {
         for host in self.masters.iter().map(Arc::as_ref).chain([self.node]) {
             host.script("! grep panicked /var/lib/xebec/*.log")?;
         }
@@ -217,14 +221,19 @@ impl Upgrade<'_> {
     }
 
     /// `recorded` is the revision of a change from before the way back.
-    fn go_forward_again(&self, recorded: i64) -> Result<()> {
+    fn go_forward_again(&mut self, recorded: i64) -> Result<()> {
         let compacted = upgrade_journal::change_and_compact(&self.masters[0])?;
         self.masters.iter().try_for_each(|master| install(master, &self.current))?;
         self.run_command("xebec upgrade")?;
 
         let printed = upgrade_journal::check(self.masters, self.writer, recorded, compacted)?;
         self.testbed.report(&format!("the masters run this build again, with their history:\n{printed}"));
-        Ok(())
+
+        // A cluster of a release that serves the newest version has begun with it, and so was not raised yet.
+        self.restart_node(&self.current)?;
+        self.check("the node runs this build again", OLDEST_VERSION)?;
+        self.run_under_fault(&format!("xebec upgrade --kubernetes {NEWEST_VERSION}"), VERSION_CHANGE_TIME)?;
+        self.check("the version is raised", NEWEST_VERSION)
     }
 
     /// The guestbook is not visited meanwhile: its front end needs DNS, which pauses with the only node's agent.

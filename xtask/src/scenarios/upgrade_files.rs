@@ -73,7 +73,7 @@ fn edit(masters: &[Arc<Host>; 3], latest: &[Arc<Host>]) -> Result<()> {
     operator.eventually("kubectl rollout status deployment/shop --timeout=1m")?;
 
     for master in masters {
-        master.script("rm /etc/xebec/manifests/removed.yaml")?;
+        master.script("rm -f /etc/xebec/manifests/removed.yaml")?;
     }
     for master in latest {
         master.script(&format!("{EDIT_MANIFEST}; {ADD_SETTING}"))?;
