@@ -98,10 +98,6 @@ impl SelectionFlags {
         self.since.as_ref().is_some_and(|since| !since.contains([':', '-']))
     }
 
-    pub fn is_one_change(&self) -> bool {
-        self.change.is_some()
-    }
-
     fn selection_at(&self, now: Timestamp, zone: &TimeZone) -> Result<Selection> {
         let time = |text: &Option<String>| text.as_deref().map(|text| parse_time(text, now, zone)).transpose();
         let mut selection = Selection {

@@ -93,7 +93,7 @@ impl UndoFlags {
         if plan.steps.is_empty() && plan.steps_omitted + plan.unchanged == 0 {
             ensure!(!leaves_something(plan), "nothing could be undone");
             let is_empty = plan.kept_creations.is_empty() && plan.ignored.derived == 0;
-            ensure!(!(is_empty && self.selection.is_one_change()), "the journal has no such change to undo");
+            ensure!(!is_empty, "the journal has no such change to undo");
         }
 
         // A command that is repeated would, once the mistake is older than its --since, find only its own first run.
@@ -158,7 +158,12 @@ async fn send(client: &JournalClient, request: &UndoRequest, patience: Duration)
             Err(error) => error,
         };
 
-        let may_pass = error.downcast_ref::<Rejected>().is_none_or(|rejected| matches!(rejected.code, 429 | 502..=504));
+        let code = error.downcast_ref::<Rejected>().map(|rejected| rejected.code);
+        if code == Some(403) {
+            return Err(error.context("an undo needs an administrator, who may do everything to every resource"));
+        }
+
+        let may_pass = code.is_none_or(|code| matches!(code, 429 | 502..=504));
         if !may_pass || Instant::now() >= deadline {
             return Err(error);
         }
@@ -485,6 +490,16 @@ mod tests {
 
         report.nothing_to_undo(&UndoPlan::default());
         assert!(report.screen.take().contains("has no change"));
+    }
+
+    #[test]
+    fn a_selection_without_changes_fails_and_a_repeated_undo_does_not() {
+        let command = UndoFlags::augment_args(clap::Command::new("undo"));
+        let matches = command.get_matches_from(["undo", "--namespace=mistyped", "--since=1h", "--yes"]);
+        let flags = <UndoFlags as clap::FromArgMatches>::from_arg_matches(&matches).unwrap();
+
+        assert!(flags.check(&UndoPlan::default()).is_err());
+        flags.check(&plan(json!({"unchanged": 1}))).unwrap();
     }
 
     #[test]
