@@ -195,7 +195,7 @@ impl Upgrade<'_> {
         self.check("the masters run the last release", OLDEST_VERSION)
     }
 
-    fn check_last_release(&self, longest_write_gap: Duration) -> Result<()> {
+    fn check_last_release(&mut self, longest_write_gap: Duration) -> Result<()> {
         for master in self.masters {
             self.writer.require_all_on(master)?;
             for path in NEWER_OBJECTS {
@@ -205,6 +205,7 @@ impl Upgrade<'_> {
 
         self.masters[0].script("kubectl delete pod -l tier=backend")?;
         self.writer.host.eventually(&self.visit(""))?;
+        self.containers = self.running_containers()?;
         self.testbed.report(&format!(
             "the last release reads the newer objects, and a new pod has the old volume; writes paused for at most {longest_write_gap:.1?}"
         ));
