@@ -167,7 +167,7 @@ fn fill(records: &Records, answer: &mut Message, question: &Query, asked: &str, 
     Some(())
 }
 
-/// From its labels, since the parser of names takes as long as the rest of a negative response.
+/// From its labels, since `Name::from_str` runs IDNA on each, and every negative response has three names.
 fn name(text: &str) -> Option<Name> {
     Name::from_labels(text.split_terminator('.').map(str::as_bytes)).ok()
 }

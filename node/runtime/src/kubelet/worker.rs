@@ -196,7 +196,7 @@ impl Worker {
             self.failures = if stepped.is_ok() { 0 } else { self.failures.saturating_add(1) };
             match stepped {
                 Ok(Next::Again) => {}
-                Ok(Next::Wait(None)) => self.wait(Duration::MAX).await,
+                Ok(Next::Wait(None)) => self.wait(self.kubelet.settings.resync_period).await,
                 Ok(Next::Wait(Some(until))) => {
                     self.wait(until.duration_since(self.now()).try_into().unwrap_or_default()).await
                 }
