@@ -10,7 +10,6 @@ import { chromium } from "playwright-core";
 
 /** Generous, because the machine may be busy. */
 export const LIMIT_MS = Number(process.env.LIMIT_MS ?? 90_000);
-const NAVIGATIONS_MAX = 8;
 export const MARKUP = `<img src=x onerror="window.injected=1"><script>window.injected=1</script>`;
 export const world = { browser: null, dashboard: null, context: null, children: [] };
 
@@ -57,26 +56,9 @@ export async function newContext(baseURL, options = {}) {
   return context;
 }
 
-/** Chromium aborts its requests when any link of the machine comes or goes, as those of other tests' clusters do. */
-function retryAbortedNavigations(page) {
-  const goto = page.goto.bind(page);
-  // The error page of an aborted navigation can arrive late enough to interrupt the next.
-  const aborted = /ERR_NETWORK_CHANGED|another navigation to "chrome-error:/;
-  page.goto = async (...args) => {
-    for (let attempt = 1; ; attempt++) {
-      try {
-        return await goto(...args);
-      } catch (error) {
-        if (attempt === NAVIGATIONS_MAX || !aborted.test(error.message)) throw error;
-      }
-    }
-  };
-}
-
 /** Opens a page for one test, which fails if a script throws, the policy is violated, or markup has run. */
 export async function open(test, path, context = world.context) {
   const page = await context.newPage();
-  retryAbortedNavigations(page);
   const faults = [];
   page.on("pageerror", (error) => faults.push(error.message));
   page.on("console", (message) => /Content Security Policy/.test(message.text()) && faults.push(message.text()));

@@ -3,7 +3,11 @@
 use std::{env, path::Path, process::Command};
 
 use anyhow::{Context as _, Result, ensure};
-use xebec_cluster::{Cluster, ClusterSpec, Placement};
+use xebec_cluster::{Cluster, ClusterSpec, Host, Placement, network};
+
+/// The browser's network namespace. Chromium aborts its requests whenever a link comes or goes in the one that it runs in, and
+/// other tests' links do in the machine's.
+const BROWSER_NAMESPACE: &str = "xbtest-browser";
 
 #[test]
 fn the_browser_tests_pass() -> Result<()> {
@@ -17,19 +21,25 @@ fn the_browser_tests_pass() -> Result<()> {
         hollow: None,
     });
 
+    let unused = cluster.spec.worker(cluster.spec.workers + 1);
+    let browser = Host { network_namespace: Some(BROWSER_NAMESPACE.into()), ..unused };
+    let remove_all = || network::remove_host(&cluster.spec, &browser).and(xebec_cluster::down(&cluster));
+
     // What an interrupted run left behind.
-    xebec_cluster::down(&cluster)?;
-    let result = run_against(&cluster);
-    result.and(xebec_cluster::down(&cluster))
+    remove_all()?;
+    let result = run_against(&cluster, &browser);
+    result.and(remove_all())
 }
 
-fn run_against(cluster: &Cluster) -> Result<()> {
+fn run_against(cluster: &Cluster, browser: &Host) -> Result<()> {
     xebec_cluster::install(cluster)?;
     xebec_cluster::up(cluster)?;
+    network::ensure_host(&cluster.spec, browser)?;
 
     let masters = cluster.spec.masters();
     let pids = masters.iter().filter_map(|host| Some(format!("{}={}", host.name, cluster.component(host).pid()?)));
-    let mut npm = Command::new("npm");
+    let mut npm = Command::new("ip");
+    npm.args(["netns", "exec", BROWSER_NAMESPACE, "npm"]);
     npm.current_dir(Path::new(&env::var("CARGO_MANIFEST_DIR")?).join("../dashboard"));
     npm.env("KUBECONFIG", cluster.kubeconfig()).env("MASTER_PIDS", pids.collect::<Vec<_>>().join(","));
 
