@@ -104,7 +104,7 @@ impl Window {
     }
 
     pub(super) fn push(&mut self, event: Event) {
-        debug_assert!(event.revision >= self.revision, "events come in order");
+        assert!(event.revision >= self.revision, "events come in order");
         let event = Arc::new(event);
         let key = Arc::clone(&event.key);
         self.index.update(&key, event.previous.as_deref(), event.current.as_deref());

@@ -50,7 +50,7 @@ pub async fn watch(app: &App, request: &ResourceRequest) -> Result<Reply, Status
     stop.run_until_cancelled(wait_for(request, &cache, since, synthetic)).await.ok_or_else(unavailable)??;
 
     let (content_type, framing, encoder) = respond::watch_encoder(request)?;
-    debug_assert!(matches!(framing, Framing::JsonLines | Framing::Protobuf));
+    assert!(matches!(framing, Framing::JsonLines | Framing::Protobuf));
     let prefix = request.served.local_prefix(&request.info.namespace);
     let (cursor, initial, revision) = if synthetic {
         let (snapshot, revision, cursor) = cache.snapshot_and_cursor();
