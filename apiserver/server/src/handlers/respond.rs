@@ -109,7 +109,7 @@ pub fn entry(request: &ResourceRequest, entry: &Entry) -> Result<Reply, Status> 
 }
 
 /// The encoder of a watch, and its Content-Type.
-pub fn watch_encoder(request: &ResourceRequest) -> Result<(&'static str, Framing, FrameEncoder), Status> {
+pub fn watch_encoder(request: &ResourceRequest) -> Result<(&'static str, FrameEncoder), Status> {
     let served = Arc::clone(&request.served);
     let gvk = served.descriptor.gvk.clone();
     let json_status: crate::watch::RenderStatus = Arc::new(|status| Bytes::from(status.to_value().to_string()));
@@ -169,7 +169,7 @@ pub fn watch_encoder(request: &ResourceRequest) -> Result<(&'static str, Framing
         Framing::JsonLines => json_status,
         Framing::Protobuf => Arc::new(|status: &Status| enveloped(&status.to_value())),
     };
-    Ok((content_type, framing, FrameEncoder { framing, render, render_status }))
+    Ok((content_type, FrameEncoder { framing, render, render_status }))
 }
 
 fn whole(bytes: impl Into<Bytes>) -> [Bytes; 2] {
@@ -185,7 +185,7 @@ fn enveloped(value: &Value) -> Bytes {
 pub fn gone_watch(request: &ResourceRequest, since: i64, oldest: i64) -> Reply {
     let status = Status::expired(format!("too old resource version: {since} ({oldest})"));
     match watch_encoder(request) {
-        Ok((content_type, _, encoder)) => {
+        Ok((content_type, encoder)) => {
             let mut reply = bytes_reply(StatusCode::OK, content_type, Bytes::new());
             let frame = Bytes::from(encoder.error(&status).concat());
             *reply.body_mut() = stream_body(futures::stream::once(async move { frame }));

@@ -7,7 +7,7 @@ use crate::cache::{Cache, Cursor, Entry, IndexKey, Snapshot};
 use crate::http::websocket::is_websocket;
 use crate::http::{Charge, Reply, accepts_gzip, bytes_reply, options_status};
 use crate::request::{Filter, ResourceRequest};
-use crate::watch::{Framing, WatchPlan, body, compressed};
+use crate::watch::{WatchPlan, body, compressed};
 use bytes::Bytes;
 use http::StatusCode;
 use prometheus_client::metrics::gauge::Gauge;
@@ -49,8 +49,7 @@ pub async fn watch(app: &App, request: &ResourceRequest) -> Result<Reply, Status
     let synthetic = initial_wanted.unwrap_or(matches!(since, None | Some(0)));
     stop.run_until_cancelled(wait_for(request, &cache, since, synthetic)).await.ok_or_else(unavailable)??;
 
-    let (content_type, framing, encoder) = respond::watch_encoder(request)?;
-    assert!(matches!(framing, Framing::JsonLines | Framing::Protobuf));
+    let (content_type, encoder) = respond::watch_encoder(request)?;
     let prefix = request.served.local_prefix(&request.info.namespace);
     let (cursor, initial, revision) = if synthetic {
         let (snapshot, revision, cursor) = cache.snapshot_and_cursor();
