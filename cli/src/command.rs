@@ -13,7 +13,7 @@ use xebec_installer::{
 };
 use xebec_store::LogLevel;
 
-use crate::{envtest, flag_reference, installed, log, master, package, shared_flags};
+use crate::{closed_stdout, envtest, flag_reference, installed, log, master, package, shared_flags};
 
 /// A highly available Kubernetes control plane with a store of its own.
 #[derive(Parser)]
@@ -119,7 +119,8 @@ pub fn main() {
         _ => config.is_some_and(|config| config.log_format == LogFormat::Json),
     };
 
-    if let Err(error) = log::install(store.as_ref(), level, is_json).and_then(|()| run(arguments)) {
+    let logging = log::install(store.as_ref(), level, is_json);
+    if let Err(error) = logging.and_then(|()| closed_stdout::exit_quietly(|| run(arguments))) {
         let causes = xebec_client::error_text::with_causes(error.as_ref());
         xebec_machine::text::print_error_line(&format!("xebec: {causes}"));
         if error.chain().any(xebec_store::is_stuck) {

@@ -3,6 +3,7 @@
 
 #![forbid(unsafe_code)]
 
+mod closed_stdout;
 mod command;
 mod envtest;
 mod flag_reference;

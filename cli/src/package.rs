@@ -1,6 +1,6 @@
 //! The files that a package has beside the binary, made from the command line's own definition.
 
-use std::{fs, io::Write as _, path::Path};
+use std::{fs, path::Path};
 
 use anyhow::{Context as _, Result};
 use clap::Command;
@@ -20,7 +20,8 @@ fn completion(mut command: Command, shell: Shell) -> Vec<u8> {
 }
 
 pub fn print_completion(command: Command, shell: Shell) -> Result<()> {
-    Ok(std::io::stdout().write_all(&completion(command, shell))?)
+    print!("{}", String::from_utf8(completion(command, shell))?);
+    Ok(())
 }
 
 pub fn write_files(command: Command, prefix: &Path) -> Result<()> {

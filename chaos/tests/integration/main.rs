@@ -1,6 +1,7 @@
 //! Tests that make hosts and containers on this machine. They need root, and run one at a time.
 
 mod chaos_run;
+mod closed_stdout;
 mod config_check;
 mod dashboard;
 mod failure_domains;
