@@ -6,19 +6,15 @@ use std::{
     sync::LazyLock,
 };
 
-use ring::digest::{Context, SHA256};
-
 /// The running executable, even after an upgrade replaced the file (proc(5)).
 const OWN_FILE: &str = "/proc/self/exe";
-/// Read buffer size.
-const READ_BYTES: usize = 1 << 20;
-/// Published bytes of the hash. It only has to distinguish builds, not resist attacks.
-const HASH_BYTES: usize = 8;
+/// Read buffer size. It fits in a core's cache.
+const READ_BYTES: usize = 256 << 10;
 
 static OWN: LazyLock<io::Result<String>> = LazyLock::new(|| hash(File::open(OWN_FILE)?));
 
-/// An ID that is equal exactly for equal builds. The package version is not enough: two builds of one version may
-/// encode state differently. The first call hashes the executable, which takes a few tenths of a second.
+/// An ID that tells builds apart. The package version is not enough: two builds of one version may encode state differently.
+/// The first call reads the executable.
 ///
 /// # Errors
 /// If the file cannot be read.
@@ -26,17 +22,20 @@ pub(super) fn own_name() -> Result<&'static str, &'static io::Error> {
     OWN.as_ref().map(String::as_str)
 }
 
+/// By its size and a checksum. It need not resist attacks, and SHA-256 would take seconds on a CPU without instructions for it.
 fn hash(file: impl io::Read) -> io::Result<String> {
     let mut file = BufReader::with_capacity(READ_BYTES, file);
-    let mut sum = Context::new(&SHA256);
+    let mut size = 0;
+    let mut checksum = 0;
     loop {
         let read = file.fill_buf()?;
         if read.is_empty() {
-            let hash: String = data_encoding::HEXLOWER.encode(&sum.finish().as_ref()[..HASH_BYTES]);
-            return Ok(format!("{}+{hash}", env!("CARGO_PKG_VERSION")));
+            return Ok(format!("{}+{size:08x}{checksum:08x}", env!("CARGO_PKG_VERSION")));
         }
-        sum.update(read);
+
+        checksum = crc32c::crc32c_append(checksum, read);
         let count = read.len();
+        size += count;
         file.consume(count);
     }
 }
@@ -48,7 +47,7 @@ mod tests {
     #[test]
     fn another_build_of_the_same_version_has_another_name() {
         assert_eq!(own_name().unwrap(), own_name().unwrap());
-        assert_ne!(hash(&b"one build"[..]).unwrap(), hash(&b"another"[..]).unwrap());
+        assert_ne!(hash(&b"one build"[..]).unwrap(), hash(&b"two build"[..]).unwrap());
         assert!(own_name().unwrap().starts_with(env!("CARGO_PKG_VERSION")));
     }
 }
