@@ -31,5 +31,10 @@ fn main() {
         println!("cargo::rustc-link-arg-bins=-Wl,--undefined=LZ4_createStream,--undefined=LZ4_createStreamHC");
         // Full RELRO, which .cargo/config.toml keeps rustc from asking for.
         println!("cargo::rustc-link-arg-bins=-Wl,-z,relro,-z,now");
+
+        // See src/memcmp.rs.
+        if env::var("CARGO_CFG_TARGET_ARCH").is_ok_and(|architecture| architecture == "x86_64") {
+            println!("cargo::rustc-link-arg-bins=-Wl,--wrap=memcmp,--wrap=bcmp");
+        }
     }
 }

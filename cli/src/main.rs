@@ -1,5 +1,8 @@
 //! `xebec`: every component of the cluster in one binary.
 
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+mod memcmp;
+
 use tikv_jemalloc_ctl::{epoch, stats};
 use xebec_metrics::allocator;
 

@@ -133,7 +133,7 @@ pub(crate) fn decode_index(span: &Span, index: &[u8]) -> Result<Vec<(Entry, Size
 }
 
 pub(crate) fn encode_values(records: &[Record]) -> Vec<u8> {
-    let mut out = Vec::new();
+    let mut out = Vec::with_capacity(records.iter().map(|record| record.values.size_bytes()).sum());
     for Record { values, .. } in records {
         let after = values.after.as_deref().unwrap_or_default();
         out.extend_from_slice(after);
