@@ -19,6 +19,9 @@ use crate::list_watch::{Error, EventType, Format, ListWatch, Raw};
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 /// Longest pause. Short, because a cache that is behind holds up everything built on it.
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// Shortest pause after a 429, of which jitter leaves the second that `Retry-After` asks for. The nodes of a failed master bring
+/// tens of thousands of watches to the next one.
+const BACKOFF_THROTTLED_MIN: Duration = Duration::from_secs(2);
 /// The `timeoutSeconds` of a watch that is to get its last bookmark at once.
 const SHORT_WATCH_SECONDS: u32 = 2;
 /// Time without an event after which a short watch counts as ended.
@@ -130,6 +133,9 @@ impl Reflector {
                     if error.needs_list() {
                         self.resource_version.clear();
                     }
+                    if matches!(error, Error::Status { code: 429, .. }) {
+                        backoff = backoff.max(BACKOFF_THROTTLED_MIN);
+                    }
                 }
             }
 
@@ -223,9 +229,9 @@ impl Reflector {
 }
 
 /// Whether a failure needs no warning. An aggregated API may be down for days, and its APIService reports that. A resourceVersion
-/// expires whenever a watch has been away for long.
+/// expires whenever a watch has been away for long, and flow control rejects many watches after a failover.
 fn is_routine(format: Format, error: &Error) -> bool {
-    matches!(format, Format::Metadata) || matches!(error, Error::Status { code: 410, .. })
+    matches!(format, Format::Metadata) || matches!(error, Error::Status { code: 410 | 429, .. })
 }
 
 #[cfg(test)]

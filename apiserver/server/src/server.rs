@@ -16,6 +16,7 @@ use crate::encryption::{Encryption, KeyLayout};
 use crate::filters::Fairness;
 use crate::filters::traces::read_tracing_config;
 use crate::flags::{EndpointReconciler, Flags};
+use crate::handlers::start_projection;
 use crate::http::{BodyBudget, Metrics, serve};
 use crate::journal::{Journal, Recorder};
 use crate::metrics_api::Summaries;
@@ -106,6 +107,7 @@ async fn serve_on(flags: Flags, listener: TcpListener, signal: CancellationToken
     }
     tasks.spawn(drain(signal, app.draining.clone(), flags.shutdown_delay_duration, stop.clone()));
     tasks.spawn(Arc::clone(&app.authorizer).follow(Arc::clone(&app.objects)));
+    start_projection(&app.objects);
     tasks.spawn(Arc::clone(&app.objects.store.encryption).run());
     spawn_controllers(app, &flags, &mut tasks);
     let endpoints = MasterEndpoints {

@@ -128,10 +128,24 @@ async fn a_cache_lists_again_if_the_store_went_back() {
     assert_eq!(names_after_catching_up(&cache).await, ["restored"]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_throttled_cache_waits_a_second_for_its_next_attempt() {
+    let (attempts, mut attempted) = tokio::sync::mpsc::unbounded_channel();
+    let service = tower::service_fn(move |_: Request<Body>| {
+        attempts.send(Instant::now()).ok();
+        std::future::ready(Response::builder().status(429).body(Body::empty()))
+    });
+    let _cache = Cache::<Namespace>::start(kube::Client::new(service, "default"), CancellationToken::new());
+
+    let first = attempted.recv().await.unwrap();
+    let second = attempted.recv().await.unwrap();
+    assert!(second - first >= Duration::from_secs(1));
+}
+
 #[test]
-fn an_expired_resource_version_is_no_cause_for_a_warning() {
+fn neither_an_expired_resource_version_nor_throttling_is_cause_for_a_warning() {
     let is_routine =
         |code| super::is_routine(super::Format::Json, &super::Error::Status { code, message: String::new() });
 
-    assert_eq!([410, 503].map(is_routine), [true, false]);
+    assert_eq!([410, 429, 503].map(is_routine), [true, true, false]);
 }

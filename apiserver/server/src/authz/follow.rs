@@ -84,6 +84,7 @@ async fn follow_one(authorizer: Arc<Authorizer>, served: Arc<ServedResource>, ca
         }
         for entry in snapshot.values() {
             authorizer.apply(resource, &read(&served, entry));
+            tokio::task::coop::consume_budget().await;
         }
 
         if std::mem::take(&mut is_unread) {

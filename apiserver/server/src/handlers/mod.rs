@@ -23,6 +23,7 @@ mod watch;
 mod yaml;
 
 pub use parse::parse;
+pub use projection::start_projection;
 
 use crate::app::App;
 use crate::http::{InboundBody, Reply};

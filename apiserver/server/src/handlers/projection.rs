@@ -1,6 +1,7 @@
 //! Lists and watches of the Nodes' network fields alone (ADR 0110).
 
 use crate::cache::{Cache, Decode, Entry};
+use crate::objects::Objects;
 use crate::registry::ServedResource;
 use crate::request::ResourceRequest;
 use std::sync::Arc;
@@ -27,16 +28,25 @@ pub fn check(request: &ResourceRequest) -> Result<(), Status> {
 
 /// The cache that serves a list or a watch: the projection's or the resource's.
 pub fn cache_for(request: &ResourceRequest) -> Arc<Cache> {
-    let objects = &request.objects;
-    if !is_requested(request) {
-        return objects.cache(&request.served);
+    if is_requested(request) {
+        projection_cache(&request.objects, &request.served)
+    } else {
+        request.objects.cache(&request.served)
     }
+}
 
+/// Starts the projection's cache before its first request. Nodes that come from a failed server can then resume their watches,
+/// which are up to a minute old. Otherwise each would list all Nodes.
+pub fn start_projection(objects: &Objects) {
+    projection_cache(objects, objects.registry.preferred("", "nodes").expect("Nodes are built in"));
+}
+
+fn projection_cache(objects: &Objects, nodes: &Arc<ServedResource>) -> Arc<Cache> {
     let decoder = || -> Decode {
-        let served = Arc::clone(&request.served);
-        Arc::new(move |_, stored, revision| decode(&served, stored, revision).map_err(|status| status.message))
+        let nodes = Arc::clone(nodes);
+        Arc::new(move |_, stored, revision| decode(&nodes, stored, revision).map_err(|status| status.message))
     };
-    objects.caches.projection(NAME, &objects.prefix_of(&request.served), decoder)
+    objects.caches.projection(NAME, &objects.prefix_of(nodes), decoder)
 }
 
 /// The projection of a stored Node.

@@ -29,7 +29,7 @@ const PAGE_BYTES_MAX: usize = 16 << 20;
 const PAGER_LIMIT: usize = 500;
 /// What one list may hold of objects that the watch cache does not share with it.
 const COPIES_BYTES_MAX: usize = 64 << 20;
-/// Most objects that are read from the store for a list with selectors, when the cache lags.
+/// Most objects that are read from the store for a list with selectors or a projection, when the cache lags.
 const SCAN_KEYS_MAX: usize = 5000;
 /// Upstream's message for a continue token whose revision has been compacted.
 const CONTINUE_EXPIRED: &str = "The provided continue parameter is too old to display a consistent list result. You can start a \
@@ -192,10 +192,10 @@ async fn select(request: &ResourceRequest, options: &ListOptions) -> Result<List
                 let now = request.objects.store.current_revision().await?;
                 cache.wait(now, consistent_wait(request, &cache)).await
             };
-            // Reading a large collection from the store for a few objects would add to the load that made the cache lag.
+            // Reading a large collection from the store for a few objects or fields would add to the load that made the cache lag.
             if !consistent
                 && cache.is_exact()
-                && request.has_selector()
+                && (request.has_selector() || projection::is_requested(request))
                 && is_too_large_to_scan(&cache.snapshot().0, &request.served.local_prefix(&request.info.namespace))
             {
                 return Err(Status::too_many_requests("the watch cache lags behind the store", 1));
@@ -214,8 +214,9 @@ async fn select(request: &ResourceRequest, options: &ListOptions) -> Result<List
     }
 
     let snapshot = selectable(request, snapshot).await?;
-    // As upstream. Informers list like this, and when thousands do, their further pages would be read from the store.
-    let limit = if options.resource_version == "0" { 0 } else { limit };
+    // As upstream for informers, and also for nodes: when thousands list, their further pages would be read from the store.
+    let is_unpaged = options.resource_version == "0" || projection::is_requested(request);
+    let limit = if is_unpaged { 0 } else { limit };
     let page = Page { filter: &filter, limit, start: "", revision };
     Ok(from_snapshot(request, &cache, (&snapshot, candidates.as_deref()), &page))
 }

@@ -43,6 +43,22 @@ async fn a_projection_has_only_its_fields_and_only_their_changes() {
 }
 
 #[tokio::test]
+async fn a_projection_from_the_cache_is_one_page() {
+    let world = World::new();
+    let api = world.client(&world.server().await, Some("admin"));
+    for name in ["a", "b"] {
+        api.create(NODES, &json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}})).await;
+    }
+
+    let list = api.get(NODES).await.1;
+    let since = list["metadata"]["resourceVersion"].as_str().unwrap();
+    let path = format!("{NODES}?limit=1&resourceVersion={since}&resourceVersionMatch=NotOlderThan");
+    let length = |page: serde_json::Value| page["items"].as_array().unwrap().len();
+    assert_eq!(length(api.get(&path).await.1), 1);
+    assert_eq!(length(api.with(HEADER, NAME).get(&path).await.1), 2);
+}
+
+#[tokio::test]
 async fn a_projection_that_is_not_served_is_rejected() {
     let world = World::new();
     let api = world.client(&world.server().await, Some("admin"));
