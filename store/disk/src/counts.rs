@@ -165,7 +165,9 @@ pub(crate) fn growth(
         return Ok(None);
     }
 
+    // These changes are read once, and could push all else out of the block cache.
     let mut options = ReadOptions::default();
+    options.fill_cache(false);
     options.set_iterate_upper_bound(encoding::revision_key(to.next(), 0));
     let mut iterator = database.db().raw_iterator_cf_opt(database.column(Column::ByRevision), options);
 

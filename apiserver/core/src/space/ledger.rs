@@ -41,6 +41,8 @@ const CAUSE_PART: u64 = 8;
 /// Growth after which the objects are counted again: a part of their bytes, but at least a minimum.
 const RECOUNT_PART: u64 = 12;
 const RECOUNT_BYTES_MIN: u64 = 32 << 20;
+/// The minimum is higher under high limits: a count reads every object, and far below the limits it decides nothing.
+const RECOUNT_PART_OF_LIMIT: u64 = 48;
 /// What the cluster itself needs is never refused. Objects without a namespace count under the empty name.
 const EXEMPT_NAMESPACES: [&str; 4] = ["", "kube-system", "kube-node-lease", network_policy::NAMESPACE];
 /// Namespaces in a [`Report`].
@@ -212,7 +214,9 @@ impl Ledger {
     /// Whether the count may be far off. Only the store's size shows what other servers have written.
     pub fn needs_count(&self) -> bool {
         let Some((memory_bytes, used_bytes)) = self.counted else { return true };
-        let margin = |bytes: u64| (bytes / RECOUNT_PART).max(RECOUNT_BYTES_MIN);
+        let lower_limit = self.memory_bytes_max.min(self.store.limit_bytes);
+        let margin_min = RECOUNT_BYTES_MIN.max(lower_limit / RECOUNT_PART_OF_LIMIT);
+        let margin = |bytes: u64| (bytes / RECOUNT_PART).max(margin_min);
 
         // Each of three servers sees a third of the writes.
         self.has_refused

@@ -215,3 +215,16 @@ fn objects_are_counted_again_after_growth_here_or_elsewhere() {
     elsewhere.set_store_usage(usage(200));
     assert!(elsewhere.needs_count());
 }
+
+#[test]
+fn objects_are_counted_less_often_under_high_limits() {
+    let usage = |used_mib| StoreUsage { limit_bytes: 100_000 * MIB, ..usage(used_mib) };
+    let mut ledger = Ledger::new(Some(4_800 * MIB * MEMORY_PART));
+    ledger.set_store_usage(usage(0));
+    ledger.set_objects(HashMap::new());
+
+    ledger.set_store_usage(usage(300));
+    assert!(!ledger.needs_count());
+    ledger.set_store_usage(usage(301));
+    assert!(ledger.needs_count());
+}
