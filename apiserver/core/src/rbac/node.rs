@@ -1,7 +1,9 @@
 //! The node authorizer (KEP-279, kubernetes `plugin/pkg/auth/authorizer/node`): a kubelet reads what its own pods
 //! need, and nothing else. Unlike upstream's, it also lets a node read and annotate its own local volumes (ADR 0170).
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::hash::Hash;
+use std::sync::Arc;
 
 use serde_json::Value;
 use xebec_api::meta;
@@ -24,7 +26,10 @@ const SOURCES_WITH_SECRET: [&str; 7] = ["cephfs", "cinder", "flexVolume", "iscsi
 /// ResourceSlices and PodCertificateRequests.
 #[derive(Clone, Debug, Default)]
 pub struct NodeGraph {
-    pods: HashMap<(String, String), (String, Vec<Need>)>,
+    /// By namespace and name.
+    pods: HashMap<(Box<str>, Box<str>), BoundPod>,
+    /// How many pods have these needs. The pods of one template share theirs.
+    shared_needs: HashMap<Arc<[Need]>, usize>,
     /// How many pods of a node need it.
     counts: HashMap<(String, Need), usize>,
     /// Claim of each persistent volume: volume name to (namespace, claim).
@@ -41,11 +46,17 @@ pub struct NodeGraph {
     certificate_requests: HashMap<(String, String), String>,
 }
 
+#[derive(Clone, Debug)]
+struct BoundPod {
+    node: Box<str>,
+    needs: Arc<[Need]>,
+}
+
 impl NodeGraph {
     /// Records the objects that a pod gives its node access to, replacing those of its previous version.
     pub fn apply_pod(&mut self, pod: &Value) {
-        let key = (meta::namespace(pod).to_owned(), meta::name(pod).to_owned());
-        self.remove_pod(&key.0, &key.1);
+        let (namespace, name) = (meta::namespace(pod), meta::name(pod));
+        self.remove_pod(namespace, name);
 
         let node = meta::str_at(pod, &["spec", "nodeName"]);
         if node.is_empty() {
@@ -58,21 +69,20 @@ impl NodeGraph {
         for need in &needs {
             *self.counts.entry((node.to_owned(), need.clone())).or_insert(0) += 1;
         }
-        self.pods.insert(key, (node.to_owned(), needs));
+
+        let shared = self.shared_needs.entry(needs.into());
+        let needs = Arc::clone(shared.key());
+        *shared.or_insert(0) += 1;
+        self.pods.insert((namespace.into(), name.into()), BoundPod { node: node.into(), needs });
     }
 
     /// Removes a pod.
     pub fn remove_pod(&mut self, namespace: &str, name: &str) {
-        let Some((node, needs)) = self.pods.remove(&(namespace.to_owned(), name.to_owned())) else { return };
-        for need in needs {
-            let key = (node.clone(), need);
-            match self.counts.get_mut(&key) {
-                Some(count) if *count > 1 => *count -= 1,
-                _ => {
-                    self.counts.remove(&key);
-                }
-            }
+        let Some(BoundPod { node, needs }) = self.pods.remove(&(namespace.into(), name.into())) else { return };
+        for need in needs.iter() {
+            decrement(&mut self.counts, &(node.to_string(), need.clone()));
         }
+        decrement(&mut self.shared_needs, &needs);
     }
 
     /// Records a PersistentVolume's claim, the Secrets that a node needs to mount it, and the node of a local one.
@@ -172,7 +182,17 @@ impl NodeGraph {
 
     /// Whether a pod runs on `node`.
     pub fn runs(&self, node: &str, namespace: &str, name: &str) -> bool {
-        self.pods.get(&(namespace.to_owned(), name.to_owned())).is_some_and(|(n, _)| n == node)
+        self.pods.get(&(namespace.into(), name.into())).is_some_and(|pod| *pod.node == *node)
+    }
+}
+
+/// Removes the key instead of leaving it with a count of 0.
+fn decrement<K: Eq + Hash>(counts: &mut HashMap<K, usize>, key: &K) {
+    match counts.get_mut(key) {
+        Some(count) if *count > 1 => *count -= 1,
+        _ => {
+            counts.remove(key);
+        }
     }
 }
 
@@ -185,7 +205,7 @@ pub(crate) fn node_of_local_volume(volume: &Value) -> Option<&str> {
 /// Every secret, config map, claim and service account a pod spec refers to.
 pub(crate) fn needs_of(pod: &Value) -> Vec<Need> {
     let namespace = meta::namespace(pod);
-    let mut found: HashSet<Need> = HashSet::new();
+    let mut found: BTreeSet<Need> = BTreeSet::new();
     let mut add = |kind: &'static str, name: &str| {
         if !name.is_empty() {
             found.insert((kind, namespace.to_owned(), name.to_owned()));
@@ -598,6 +618,19 @@ mod tests {
         assert!(graph.needs("n1", "secrets", "ns", "s1"));
         graph.remove_pod("ns", "p");
         assert!(!graph.needs("n1", "secrets", "ns", "s1"));
-        assert!(graph.counts.is_empty());
+        assert!(graph.counts.is_empty() && graph.shared_needs.is_empty());
+    }
+
+    #[test]
+    fn pods_share_their_needs_but_not_their_rights() {
+        let mut graph = NodeGraph::default();
+        for (name, node) in [("a", "n1"), ("b", "n2")] {
+            let spec = json!({"nodeName": node, "imagePullSecrets": [{"name": "pull"}]});
+            graph.apply_pod(&json!({"metadata": {"namespace": "ns", "name": name}, "spec": spec}));
+        }
+        assert_eq!(graph.shared_needs.len(), 1);
+
+        graph.remove_pod("ns", "a");
+        assert_eq!(["n1", "n2"].map(|node| graph.needs(node, "secrets", "ns", "pull")), [false, true]);
     }
 }
