@@ -8,7 +8,7 @@ use xebec_api::typed::node_labels;
 use xebec_api::{Status, meta, typed::local_volume::Directory};
 
 use super::{Operation, Request, Snapshot, node_pods, pod_certificates};
-use crate::rbac::node::node_of_local_volume;
+use crate::rbac::node_of_local_volume;
 
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 

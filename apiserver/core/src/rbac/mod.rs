@@ -5,13 +5,15 @@ pub mod bootstrap;
 mod election;
 mod escalation;
 mod index;
-pub(crate) mod node;
+mod node;
+mod node_graph;
 mod rule;
 
 pub use attributes::{Attributes, Decision, forbidden_message};
 pub use election::holds_only_foreign_lock;
 pub use escalation::{Escalation, covers, find_escalation};
 pub use index::{RbacIndex, authorize};
-pub(crate) use node::needs_of as pod_references;
-pub use node::{NodeGraph, authorize_node_selecting};
+pub use node::authorize_node_selecting;
+pub use node_graph::NodeGraph;
+pub(crate) use node_graph::{needs_of as pod_references, node_of_local_volume};
 pub use rule::Rule;
