@@ -57,7 +57,7 @@ pub(super) struct PodVolumes {
 struct Shared {
     kubelet: Arc<Kubelet>,
     wake: Arc<Notify>,
-    /// Without its status.
+    /// The newest one. The tasks are woken only by a change that a volume can show.
     pod: watch::Sender<Arc<Pod>>,
     /// The volumes that have been set up once; `None` for one without a path.
     ready: Mutex<BTreeMap<String, Option<ReadyVolume>>>,
@@ -82,19 +82,17 @@ impl PodVolumes {
     }
 
     /// Starts the tasks that are missing, and has all refresh if the pod has changed.
-    pub(super) fn sync(&mut self, pod: &Pod) {
-        let known = self.shared.pod.borrow().clone();
-        if known.spec == pod.spec
-            && known.metadata.labels == pod.metadata.labels
-            && known.metadata.annotations == pod.metadata.annotations
-        {
+    pub(super) fn sync(&mut self, pod: &Arc<Pod>) {
+        // Replaced in any case, so that an older version is not kept in memory beside the caller's.
+        let has_changed = self.shared.pod.send_if_modified(|known| {
+            let known = std::mem::replace(known, Arc::clone(pod));
+            known.spec != pod.spec
+                || known.metadata.labels != pod.metadata.labels
+                || known.metadata.annotations != pod.metadata.annotations
+        });
+        if !has_changed {
             return;
         }
-        self.shared.pod.send_replace(Arc::new(Pod {
-            metadata: pod.metadata.clone(),
-            spec: pod.spec.clone(),
-            status: None,
-        }));
 
         // The runtime mounts images itself.
         for volume in pod::used_volumes(pod).into_iter().filter(|volume| volume.image.is_none()) {
@@ -155,6 +153,7 @@ impl VolumeTask {
                     std::mem::replace(&mut retry, longer)
                 }
             };
+            drop(pod);
 
             tokio::select! {
                 biased;

@@ -267,7 +267,8 @@ impl Worker {
 
         // Tokens and ConfigMaps stay current for as long as a container runs.
         if step.intent == Intent::Run || step.actual.alive().next().is_some() {
-            self.kubelet.host.sync_volumes(&self.kubelet, &step, &mut self.volumes)?;
+            let host = self.kubelet.host;
+            host.sync_volumes(self, &step)?;
         }
 
         if step.intent == Intent::Run {

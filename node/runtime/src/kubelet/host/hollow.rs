@@ -15,7 +15,7 @@ use crate::{
         environment::EnvironmentError,
         hooks::{Hook, HookError},
         images::ImageRequest,
-        pod_volumes::{PodVolumes, ReadyVolumes},
+        pod_volumes::ReadyVolumes,
         start::{NotStarted, RUN_ERROR},
         worker::{Step, Worker},
     },
@@ -32,9 +32,11 @@ impl PodHost for HollowHost {
     }
 
     /// Only to give the API server a real node's load.
-    fn sync_volumes(&self, kubelet: &Kubelet, step: &Step, volumes: &mut PodVolumes) -> io::Result<()> {
-        if kubelet.settings.objects.reads_api() {
-            volumes.sync(&step.pod);
+    fn sync_volumes(&self, worker: &mut Worker, _: &Step) -> io::Result<()> {
+        if worker.kubelet.settings.objects.reads_api() {
+            // No file is written, so the cache's pod does. Keeping the step's copy would take a sixth of a hollow pod's memory.
+            let cached = worker.updates.borrow().pod.clone();
+            worker.volumes.sync(&cached);
         }
         Ok(())
     }

@@ -17,7 +17,7 @@ use crate::{
         environment::EnvironmentError,
         hooks::{Hook, HookError},
         images::ImageRequest,
-        pod_volumes::{PodVolumes, ReadyVolumes},
+        pod_volumes::ReadyVolumes,
         start::NotStarted,
         worker::{Step, Worker},
     },
@@ -32,11 +32,11 @@ impl PodHost for LinuxHost {
         kubelet.settings.pod_dir(uid).exists()
     }
 
-    fn sync_volumes(&self, kubelet: &Kubelet, step: &Step, volumes: &mut PodVolumes) -> io::Result<()> {
+    fn sync_volumes(&self, worker: &mut Worker, step: &Step) -> io::Result<()> {
         if step.intent == Intent::Run {
-            kubelet.create_pod_dirs(pod::uid(&step.pod))?;
+            worker.kubelet.create_pod_dirs(pod::uid(&step.pod))?;
         }
-        volumes.sync(&step.pod);
+        worker.volumes.sync(&step.pod);
         Ok(())
     }
 

@@ -19,7 +19,7 @@ use super::{
     environment::EnvironmentError,
     hooks::{Hook, HookError},
     images::ImageRequest,
-    pod_volumes::{PodVolumes, ReadyVolumes},
+    pod_volumes::ReadyVolumes,
     start::NotStarted,
     worker::{Step, Worker},
 };
@@ -37,7 +37,7 @@ pub(super) trait PodHost: Send + Sync {
     /// Whether a pod without a worker may have left something to clean up.
     fn may_have_leftovers(&self, kubelet: &Kubelet, uid: &str) -> bool;
     /// Sets up a pod's volumes, and keeps them current.
-    fn sync_volumes(&self, kubelet: &Kubelet, step: &Step, volumes: &mut PodVolumes) -> io::Result<()>;
+    fn sync_volumes(&self, worker: &mut Worker, step: &Step) -> io::Result<()>;
     /// Where a worker keeps what must outlive the agent.
     fn checkpoint_dir(&self, kubelet: &Kubelet, uid: &str) -> Option<PathBuf>;
     async fn remove_pod_files(&self, kubelet: &Arc<Kubelet>, uid: &str);
