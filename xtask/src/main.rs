@@ -179,8 +179,8 @@ enum Bench {
     Apiserver(Forwarded),
     /// Three masters with hollow nodes and 30 pods on each: their cost beside stock Kubernetes, overload, failover, a soak
     #[command(
-        after_help = "--nodes N (1000) --pods-per-node N (30) --phases pods,job,overload,heartbeats,failover --no-faults \
-        --against BINARY --turns N (1) --no-stock --stock-nodes N (100) --service-percent N (20) \
+        after_help = "--nodes N (1000) --pods-per-node N (30) --phases pods,job,takeover,maintenance,overload,heartbeats,failover \
+        --no-faults --against BINARY --turns N (1) --no-stock --stock-nodes N (100) --service-percent N (20) \
         --config-percent N (10) --idle-seconds N (120) --soak DURATION --soak-rate N (60)"
     )]
     Scale(Forwarded),
