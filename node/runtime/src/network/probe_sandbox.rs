@@ -119,7 +119,8 @@ mod tests {
             if unshare(CloneFlags::CLONE_NEWNET).is_err() || sh("ip link set lo up; nft list tables").is_err() {
                 return xebec_machine::skip::report("needs root and nft");
             }
-            sh("ip address add 10.96.0.10 dev lo; ip address add fd00:96::a dev lo").unwrap();
+            // Without `nodad` the address is tentative for a moment, and cannot be bound.
+            sh("ip address add 10.96.0.10 dev lo; ip address add fd00:96::a dev lo nodad").unwrap();
             let servers = ["10.96.0.10:0", "[fd00:96::a]:0"].map(|address| UdpSocket::bind(address).unwrap());
             let ranges = ["10.244.1.0/24", "fd00:244:1::/64"].map(|range| range.parse().unwrap()).to_vec();
 
