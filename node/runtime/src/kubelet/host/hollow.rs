@@ -34,7 +34,7 @@ impl PodHost for HollowHost {
     /// Only to give the API server a real node's load.
     fn sync_volumes(&self, worker: &mut Worker, _: &Step) -> io::Result<()> {
         if worker.kubelet.settings.objects.reads_api() {
-            // No file is written, so the cache's pod does. Keeping the step's copy would take a sixth of a hollow pod's memory.
+            // No file is written, so the cache's pod is enough. The step's would be a second copy in memory.
             let cached = worker.updates.borrow().pod.clone();
             worker.volumes.sync(&cached);
         }
