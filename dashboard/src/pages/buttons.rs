@@ -1,6 +1,6 @@
 //! The actions on an object that the user is allowed, each a button with its dialog.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::Value;
 use xebec_api::meta;
 
@@ -19,7 +19,7 @@ pub struct Action<'a> {
 
 impl Action<'_> {
     /// `key` tells apart several buttons of one action.
-    pub fn button(&self, key: &str, content: Markup) -> Markup {
+    pub fn button(&self, key: &str, content: Html) -> Html {
         let id = format!("{}{key}", self.name);
         let is_dangerous = matches!(self.name, "delete" | "drain");
         html! {
@@ -39,7 +39,7 @@ impl Action<'_> {
     }
 }
 
-pub async fn all(view: &View, subject: &Subject) -> Markup {
+pub async fn all(view: &View, subject: &Subject) -> Html {
     let Subject { resource, reference: object, value } = subject;
     let action = |name, title| Action { object, name, title };
     let may_patch = subject.may(view, "patch", "").await;
@@ -73,11 +73,11 @@ async fn may_evict(view: &View) -> bool {
         && view.user.may(Permission::core("create", "pods", "").on("eviction")).await
 }
 
-fn replicas(object: &Value) -> Markup {
+fn replicas(object: &Value) -> Html {
     html! { label { "Replicas" input type="number" name="replicas" min="0" value=[object["spec"]["replicas"].as_i64()] required; } }
 }
 
-fn drain() -> Markup {
+fn drain() -> Html {
     html! {
         p { "The node is cordoned and its pods are evicted, as their disruption budgets allow. Pods of DaemonSets stay." }
         label.check { input type="checkbox" name="empty-dirs"; "Also pods with emptyDir volumes, whose data is lost" }

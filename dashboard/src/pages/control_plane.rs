@@ -1,6 +1,6 @@
 //! The masters: who leads what, how far each is behind, and what has changed.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::Value;
 use xebec_api::meta;
 
@@ -37,7 +37,7 @@ pub async fn page(view: &View) -> Result<Page, ApiError> {
     Ok(Page::new(TITLE, body))
 }
 
-fn figures(view: &View, status: &Status) -> Markup {
+fn figures(view: &View, status: &Status) -> Html {
     let tile = |title: &str, figure: &str, below: String| html! { div.tile { h2 { (title) } p.figure { (figure) } p.muted { (below) } } };
     let leader = |election: &str| status.leaders.get(election).map_or("none", String::as_str);
     let size = status.size_bytes().map(text::bytes).unwrap_or_default();
@@ -53,7 +53,7 @@ fn figures(view: &View, status: &Status) -> Markup {
     }
 }
 
-fn master(view: &View, status: &Status, member: &Member) -> Markup {
+fn master(view: &View, status: &Status, member: &Member) -> Html {
     let state = status.member_state(member);
     let report = member.report.clone().unwrap_or_default();
     let leads = ELECTIONS.iter().filter(|(election, _)| status.leaders.get(*election) == Some(&member.name));
@@ -85,12 +85,12 @@ fn master(view: &View, status: &Status, member: &Member) -> Markup {
     }
 }
 
-fn expiry(view: &View, end: jiff::Timestamp) -> Markup {
+fn expiry(view: &View, end: jiff::Timestamp) -> Html {
     let word = if end > view.now { format!("{} left", text::age(view.now, end)) } else { "expired".to_owned() };
     html! { (end.strftime("%Y-%m-%d")) " " (badge(&State::new(certificate_health(end, view.now), word))) }
 }
 
-fn history(view: &View, timeline: &Timeline) -> Markup {
+fn history(view: &View, timeline: &Timeline) -> Html {
     let content = html! {
         ol.timeline { @for entry in &timeline.entries {
             li.(entry.health.class()) id=(format!("entry-{}", entry.number)) {
@@ -102,7 +102,7 @@ fn history(view: &View, timeline: &Timeline) -> Markup {
     card("Elections and failures", content)
 }
 
-fn certificates(view: &View, status: &Status) -> Markup {
+fn certificates(view: &View, status: &Status) -> Html {
     let rows = html! {
         @for certificate in &status.certificates {
             tr {

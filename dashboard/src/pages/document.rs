@@ -1,6 +1,6 @@
 //! What surrounds every page: the navigation, the namespace picker, the search and the user.
 
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::view::{Page, View};
 use crate::{
@@ -25,7 +25,7 @@ const SECTIONS: [(&str, &[&str]); 4] = [
 /// Namespaces in the picker; with more, the name is typed.
 const PICKER_OPTIONS_MAX: usize = 500;
 
-fn shell(title: &str, body: Markup) -> Markup {
+fn shell(title: &str, body: Html) -> Html {
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -45,11 +45,11 @@ fn shell(title: &str, body: Markup) -> Markup {
     }
 }
 
-fn brand() -> Markup {
+fn brand() -> Html {
     html! { img src="/assets/icon.svg" alt="" width="26" height="26"; "Xebec" }
 }
 
-pub async fn document(view: &View, page: Page) -> Markup {
+pub async fn document(view: &View, page: Page) -> Html {
     let (navigation, picker, user) = tokio::join!(navigation(view), picker(view), view.user.name());
     let body = html! {
         a.skip href="#page" { "Skip to the content" }
@@ -77,7 +77,7 @@ pub async fn document(view: &View, page: Page) -> Markup {
     shell(&page.title, body)
 }
 
-async fn navigation(view: &View) -> Markup {
+async fn navigation(view: &View) -> Html {
     let discovery = view.user.discovery().await.unwrap_or_default();
     let linked = SECTIONS.iter().flat_map(|(_, ids)| ids.iter()).filter_map(|id| discovery.by_id(id)).collect();
     let listable = view.user.listable(linked, &view.namespace).await;
@@ -113,7 +113,7 @@ async fn navigation(view: &View) -> Markup {
     }
 }
 
-async fn picker(view: &View) -> Markup {
+async fn picker(view: &View) -> Html {
     let action = match &view.route {
         Route::Object(object, _) => list_url(&object.resource, ""),
         Route::Unknown => "/".to_owned(),
@@ -138,7 +138,7 @@ async fn picker(view: &View) -> Markup {
     }
 }
 
-pub fn sign_in(takes_bearer_token: bool, next: &str, error: &str) -> Markup {
+pub fn sign_in(takes_bearer_token: bool, next: &str, error: &str) -> Html {
     let body = html! {
         main.sign-in {
             div.card {

@@ -1,6 +1,6 @@
 //! The YAML editor, and what a dry run shows below it.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::json;
 use similar::{ChangeTag, TextDiff};
 
@@ -28,13 +28,13 @@ pub(super) fn create(view: &View) -> Page {
     Page::new("Create", body)
 }
 
-pub(super) fn update(subject: &Subject) -> Markup {
+pub(super) fn update(subject: &Subject) -> Html {
     let editable = yaml::editable(&subject.value, subject.resource.has_subresource("status"));
     form(&subject.reference.below("edit"), &yaml::write(&editable), ("digest", &yaml::digest(&editable)))
 }
 
 /// `data-keep`: live updates must not touch what is being typed.
-fn form(action: &str, text: &str, hidden: (&str, &str)) -> Markup {
+fn form(action: &str, text: &str, hidden: (&str, &str)) -> Html {
     html! {
         form #editor.card method="post" action=(action) data-keep {
             input type="hidden" name=(hidden.0) value=(hidden.1);
@@ -52,7 +52,7 @@ fn form(action: &str, text: &str, hidden: (&str, &str)) -> Markup {
     }
 }
 
-pub fn diff(before: &str, after: &str, warnings: &[String]) -> Markup {
+pub fn diff(before: &str, after: &str, warnings: &[String]) -> Html {
     let diff = TextDiff::configure().timeout(DIFF_TIMEOUT).diff_lines(before, after);
     html! {
         @for warning in warnings { p.notice.warning { (warning) } }
@@ -72,7 +72,7 @@ pub fn diff(before: &str, after: &str, warnings: &[String]) -> Markup {
     }
 }
 
-pub fn errors(errors: &[FieldError]) -> Markup {
+pub fn errors(errors: &[FieldError]) -> Html {
     html! {
         ul.errors role="alert" { @for error in errors {
             li.notice.failed {

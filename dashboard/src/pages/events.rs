@@ -1,6 +1,6 @@
 //! Tables of Events.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::Value;
 use xebec_api::meta;
 
@@ -28,7 +28,7 @@ pub async fn recent(
     namespace: &str,
     fields: &str,
     is_wanted: impl Fn(&Value) -> bool,
-) -> Result<Markup, ApiError> {
+) -> Result<Html, ApiError> {
     let selection = Selection::of(api_path("v1", namespace, "events")).with_fields(fields);
     let Some(events) = if_permitted(view.collection::<Value>(selection).await)? else { return Ok(html! {}) };
     let discovery = view.user.discovery().await?;
@@ -42,7 +42,7 @@ pub async fn recent(
 }
 
 /// The events of one object.
-pub async fn of(view: &View, object: &Value) -> Result<Markup, ApiError> {
+pub async fn of(view: &View, object: &Value) -> Result<Html, ApiError> {
     // A kubelet writes its node's name where the uid belongs.
     let fields = match meta::kind(object) {
         "Node" => format!("involvedObject.kind=Node,involvedObject.name={}", meta::name(object)),
@@ -51,7 +51,7 @@ pub async fn of(view: &View, object: &Value) -> Result<Markup, ApiError> {
     recent(view, "Events", meta::namespace(object), &fields, |_| true).await
 }
 
-fn row(view: &View, event: &Value, discovery: Option<&Discovery>) -> Markup {
+fn row(view: &View, event: &Value, discovery: Option<&Discovery>) -> Html {
     let involved = &event["involvedObject"];
     let count = event::count(event);
     let health = if event["type"] == "Warning" { Health::Warning } else { Health::Neutral };

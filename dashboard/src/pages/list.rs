@@ -1,6 +1,6 @@
 //! The list of any resource, from its Table.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     view::{Page, View},
@@ -73,7 +73,7 @@ pub async fn page(view: &View, id: &str) -> Result<Page, ApiError> {
     Ok(Page::new(resource.title(), body))
 }
 
-fn inputs(view: &View, columns: &[Column]) -> Markup {
+fn inputs(view: &View, columns: &[Column]) -> Html {
     html! {
         input type="search" name="labels" value=(view.query.get("labels")) placeholder="Label selector" aria-label="Label selector";
         input type="search" name="fields" value=(view.query.get("fields")) placeholder="Field selector" aria-label="Field selector";
@@ -103,7 +103,7 @@ fn columns<'a>(view: &View, resource: &Resource, columns: &'a [Column]) -> Vec<S
     shown
 }
 
-fn table(view: &View, resource: &Resource, shown: &[Shown], rows: &[&Row]) -> Markup {
+fn table(view: &View, resource: &Resource, shown: &[Shown], rows: &[&Row]) -> Html {
     html! {
         div.scroll { table {
             thead { tr { @for column in shown { (header(view, column)) } } }
@@ -114,7 +114,7 @@ fn table(view: &View, resource: &Resource, shown: &[Shown], rows: &[&Row]) -> Ma
     }
 }
 
-fn header(view: &View, column: &Shown) -> Markup {
+fn header(view: &View, column: &Shown) -> Html {
     let (order, next) = match view.query.get("sort") {
         sort if sort == column.name => (Some("ascending"), format!("-{sort}")),
         sort => ((sort.strip_prefix('-') == Some(column.name)).then_some("descending"), column.name.to_owned()),
@@ -122,7 +122,7 @@ fn header(view: &View, column: &Shown) -> Markup {
     html! { th scope="col" aria-sort=[order] { a href=(view.url(&[("sort", &next), ("page", "")])) title=(column.description) { (column.name) } } }
 }
 
-fn cell(view: &View, resource: &Resource, row: &Row, column: &Shown) -> Markup {
+fn cell(view: &View, resource: &Resource, row: &Row, column: &Shown) -> Html {
     let text = match column.key {
         SortKey::Name => return html! { td { (link(&resource.object(&row.namespace, &row.name))) } },
         SortKey::Namespace => return html! { td { (row.namespace) } },

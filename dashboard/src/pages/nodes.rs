@@ -1,6 +1,6 @@
 //! Nodes, with what is requested and used of them.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::Value;
 use xebec_api::meta;
 
@@ -33,7 +33,7 @@ pub async fn overview<'a>(
     view: &View,
     nodes: impl Iterator<Item = &'a Value>,
     pods: Option<impl Iterator<Item = &'a PodSummary>>,
-) -> Markup {
+) -> Html {
     let usage = view.user.usage().await;
     let loads = pods.map(node::loads);
     let mut nodes: Vec<_> = nodes.collect();
@@ -57,11 +57,11 @@ pub async fn overview<'a>(
     )
 }
 
-fn missing(usage: &UsageHistory) -> Markup {
+fn missing(usage: &UsageHistory) -> Html {
     html! { @if let Some(error) = &usage.error { p.muted { "Usage is not shown, because the metrics API failed: " (error) } } }
 }
 
-fn chart(node: &Value, load: Option<Load>, usage: &UsageHistory, (_, part, show): Dimension) -> Markup {
+fn chart(node: &Value, load: Option<Load>, usage: &UsageHistory, (_, part, show): Dimension) -> Html {
     let whole = part(&Amounts::parse(&node["status"]["allocatable"]));
     let samples: Vec<i64> = usage.of(meta::name(node)).iter().map(part).collect();
     let bar = |title: &str, amount: i64, class: &str| {
@@ -80,7 +80,7 @@ fn chart(node: &Value, load: Option<Load>, usage: &UsageHistory, (_, part, show)
     }
 }
 
-pub async fn summary(view: &View, subject: &Subject) -> Result<Markup, ApiError> {
+pub async fn summary(view: &View, subject: &Subject) -> Result<Html, ApiError> {
     let node = &subject.value;
     let fields = format!("spec.nodeName={}", subject.reference.name);
     let selection = Selection::of("/api/v1/pods".to_owned()).with_fields(&fields);

@@ -1,6 +1,6 @@
 //! An object of any kind: its heading, its actions and its tabs.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::Value;
 use xebec_api::meta;
 
@@ -119,7 +119,7 @@ async fn missing(view: &View, reference: &ObjectRef, error: ApiError) -> Page {
     Page { body: html! { (page.body) (deletion) (history) }, ..page }
 }
 
-async fn heading(view: &View, subject: &Subject) -> Markup {
+async fn heading(view: &View, subject: &Subject) -> Html {
     let ObjectRef { resource, namespace, name } = &subject.reference;
     html! {
         div.heading {
@@ -132,7 +132,7 @@ async fn heading(view: &View, subject: &Subject) -> Markup {
     }
 }
 
-async fn summary(view: &View, subject: &Subject) -> Result<Markup, ApiError> {
+async fn summary(view: &View, subject: &Subject) -> Result<Html, ApiError> {
     let details = summary::details(view, subject).await?;
     let (own, events) = match (&*subject.reference.resource, Kind::of_resource(&subject.reference.resource)) {
         (_, Some(kind)) => workloads::summary(view, subject, kind).await?,

@@ -1,6 +1,6 @@
 //! The first page: health at a glance, and what is wrong first.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::Value;
 use xebec_api::meta;
 
@@ -74,7 +74,7 @@ pub async fn page(view: &View) -> Result<Page, ApiError> {
     Ok(Page::new("Overview", body))
 }
 
-fn control_plane_tile(status: &Status) -> Markup {
+fn control_plane_tile(status: &Status) -> Html {
     let state = status.state();
     let (up, all) = status.voters();
     html! {
@@ -86,7 +86,7 @@ fn control_plane_tile(status: &Status) -> Markup {
     }
 }
 
-fn tile(title: &str, url: &str, word: &str, healths: impl Iterator<Item = Health>) -> Markup {
+fn tile(title: &str, url: &str, word: &str, healths: impl Iterator<Item = Health>) -> Html {
     let healths: Vec<Health> = healths.collect();
     let worst = healths.iter().copied().min().unwrap_or(Health::Neutral);
     let good = healths.iter().filter(|health| **health >= Health::Healthy).count();
@@ -105,7 +105,7 @@ fn problems(
     nodes: Option<&Collection<Value>>,
     roots: Vec<Item>,
     workloads: &Workloads,
-) -> Markup {
+) -> Html {
     let masters = control_plane.into_iter().flat_map(|status| status.problems(view.now));
     let masters =
         masters.map(|(name, state)| Item { kind: String::new(), name, url: "/control-plane".to_owned(), state });

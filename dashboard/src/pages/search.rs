@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{
     view::{Page, View},
@@ -46,7 +46,7 @@ fn matches(resource: &Resource, wanted: &Filter) -> bool {
     wanted.matches(&format!("{} {} {}", resource.id(), resource.kind, resource.short_names.join(" ")))
 }
 
-fn links(view: &View, resources: &[&Resource]) -> Markup {
+fn links(view: &View, resources: &[&Resource]) -> Html {
     html! { div.links { @for resource in resources { a href=(list_url(&resource.id(), &view.namespace)) { (resource.title()) } } } }
 }
 
@@ -90,7 +90,7 @@ pub async fn page(view: &View) -> Result<Page, ApiError> {
     let skipped = searched.split_off(searched.len().min(SEARCHED_MAX));
 
     let found: Vec<_> = searched.iter().map(|resource| results(view, resource, &wanted)).collect();
-    let found: Vec<Markup> = join_all(found).await.into_iter().flatten().collect();
+    let found: Vec<Html> = join_all(found).await.into_iter().flatten().collect();
     let kinds = discovery.iter().filter(|resource| matches(resource, &wanted)).collect();
     let kinds = view.user.listable(kinds, &view.namespace).await;
 
@@ -104,7 +104,7 @@ pub async fn page(view: &View) -> Result<Page, ApiError> {
     Ok(Page::new("Search", body))
 }
 
-async fn results(view: &View, resource: &Resource, wanted: &Filter) -> Option<Markup> {
+async fn results(view: &View, resource: &Resource, wanted: &Filter) -> Option<Html> {
     let all = match view.collection::<Row>(Selection::of(resource.list_path(&view.namespace))).await {
         Ok(all) => all,
         Err(error) => return Some(card(&resource.title(), html! { p.notice.warning { (error) } })),

@@ -1,6 +1,6 @@
 //! The cards that any object has: metadata, content and conditions.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::{Map, Value};
 use xebec_api::meta;
 
@@ -21,7 +21,7 @@ use crate::{
 /// A copy of the whole object, a Secret's values included.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-pub async fn details(view: &View, subject: &Subject) -> Result<Markup, ApiError> {
+pub async fn details(view: &View, subject: &Subject) -> Result<Html, ApiError> {
     let object = &subject.value;
     let discovery = view.user.discovery().await?;
     let owners = html! {
@@ -41,12 +41,12 @@ pub async fn details(view: &View, subject: &Subject) -> Result<Markup, ApiError>
     Ok(card("Metadata", facts(list)))
 }
 
-fn chips(map: Option<&Map<String, Value>>) -> Markup {
+fn chips(map: Option<&Map<String, Value>>) -> Html {
     html! { @for (key, value) in map.into_iter().flatten() { @if key != LAST_APPLIED { span.chip { (key) "=" (plain(value)) } " " } } }
 }
 
 /// A card for each top-level field of a kind that has no page of its own. A Secret's values are only in its YAML.
-pub fn content(subject: &Subject) -> Markup {
+pub fn content(subject: &Subject) -> Html {
     let fields = subject.value.as_object().into_iter().flatten();
     let fields = fields.filter(|(name, _)| !matches!(name.as_str(), "apiVersion" | "kind" | "metadata"));
     let (maps, others): (Vec<_>, Vec<_>) = fields.partition(|(_, value)| value.is_object());
@@ -68,7 +68,7 @@ pub fn content(subject: &Subject) -> Markup {
     }
 }
 
-fn field(value: &Value) -> Markup {
+fn field(value: &Value) -> Html {
     match value {
         Value::Object(_) | Value::Array(_) => html! { pre { (yaml::write(value)) } },
         Value::String(text) if text.contains('\n') => html! { pre { (text) } },
@@ -82,7 +82,7 @@ fn capitalized(name: &str) -> String {
     letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).collect()
 }
 
-pub fn conditions(view: &View, object: &Value) -> Markup {
+pub fn conditions(view: &View, object: &Value) -> Html {
     let conditions = meta::list_at(object, &["status", "conditions"]);
     let rows = html! {
         @for condition in conditions {

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use futures::future::try_join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::Value;
 use xebec_api::meta;
 
@@ -98,7 +98,7 @@ impl<'a> Tree<'a> {
         owners.iter().flat_map(|owner| self.pods_of(owner)).map(|pod| &*pod.uid).chain(owners.iter().copied()).collect()
     }
 
-    pub fn workload(&self, view: &View, kind: Kind, object: &Value, depth: usize, is_open: bool) -> Markup {
+    pub fn workload(&self, view: &View, kind: Kind, object: &Value, depth: usize, is_open: bool) -> Html {
         let state = workload::state(kind, object);
         let replicas = workload::replicas(kind, object);
         let is_open = is_open || state.health <= Health::Progressing;
@@ -124,7 +124,7 @@ impl<'a> Tree<'a> {
         }
     }
 
-    fn children(&self, view: &View, owner: &Value, depth: usize) -> Markup {
+    fn children(&self, view: &View, owner: &Value, depth: usize) -> Html {
         let is_retired = |kind: Kind, object: &Value| {
             kind == Kind::ReplicaSet && object["spec"]["replicas"] == 0 && self.pods_of(meta::uid(object)).is_empty()
         };
@@ -148,7 +148,7 @@ impl<'a> Tree<'a> {
 }
 
 /// `all` is the URL of a list that has the rest.
-pub fn pods(view: &View, pods: &[&PodSummary], all: &str) -> Markup {
+pub fn pods(view: &View, pods: &[&PodSummary], all: &str) -> Html {
     let mut sorted = pods.to_vec();
     sorted.sort_by_key(|pod| pod.health(view.now));
     html! {
@@ -157,9 +157,9 @@ pub fn pods(view: &View, pods: &[&PodSummary], all: &str) -> Markup {
     }
 }
 
-fn pod(view: &View, pod: &PodSummary) -> Markup {
+fn pod(view: &View, pod: &PodSummary) -> Html {
     let restarts = |count: i64| html! { @if count > 0 { span.muted { (counted(count as usize, "restart")) } } };
-    let line = |kind: &str, name: Markup, state: &State| html! { span.name { span.kind { (kind) } (name) } span { (badge(state)) } };
+    let line = |kind: &str, name: Html, state: &State| html! { span.name { span.kind { (kind) } (name) } span { (badge(state)) } };
     html! {
         details id=(pod.uid) {
             summary.branch {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use jiff::{Timestamp, tz::TimeZone};
-use maud::{Markup, html};
+use maud::{Html, html};
 use parking_lot::Mutex;
 use serde_json::Value;
 
@@ -34,13 +34,13 @@ pub struct View {
 
 pub struct Page {
     pub title: String,
-    pub body: Markup,
+    pub body: Html,
     pub code: u16,
     pub is_transient_failure: bool,
 }
 
 impl Page {
-    pub fn new(title: impl Into<String>, body: Markup) -> Self {
+    pub fn new(title: impl Into<String>, body: Html) -> Self {
         Self { title: title.into(), body, code: 200, is_transient_failure: false }
     }
 }

@@ -1,6 +1,6 @@
 //! The page of all workloads, and the summary of one.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::Value;
 use xebec_api::meta;
 
@@ -61,7 +61,7 @@ pub async fn page(view: &View) -> Result<Page, ApiError> {
 }
 
 /// The cards of a workload, and that of the events of its whole tree.
-pub async fn summary(view: &View, subject: &Subject, kind: Kind) -> Result<(Markup, Markup), ApiError> {
+pub async fn summary(view: &View, subject: &Subject, kind: Kind) -> Result<(Html, Html), ApiError> {
     let object = &subject.value;
     let namespace = &subject.reference.namespace;
     let all = Workloads::read(view, namespace).await?;
@@ -79,7 +79,7 @@ pub async fn summary(view: &View, subject: &Subject, kind: Kind) -> Result<(Mark
     Ok((cards, events::recent(view, "Events", namespace, "", is_own).await?))
 }
 
-fn rollout(kind: Kind, object: &Value) -> Markup {
+fn rollout(kind: Kind, object: &Value) -> Html {
     let state = workload::state(kind, object);
     let Some(replicas) = workload::replicas(kind, object) else {
         return html! { @if !state.detail.is_empty() { p.notice.(state.health.class()) { (state.word) ": " (state.detail) } } };
@@ -95,7 +95,7 @@ fn rollout(kind: Kind, object: &Value) -> Markup {
     card("Rollout", content)
 }
 
-async fn revisions(view: &View, subject: &Subject, kind: Kind) -> Result<Markup, ApiError> {
+async fn revisions(view: &View, subject: &Subject, kind: Kind) -> Result<Html, ApiError> {
     let resource = format!("{}.apps", workload::revision_resource(kind));
     let Some(candidates) = if_permitted(view.objects(&resource, &subject.reference.namespace).await)? else {
         return Ok(html! {});

@@ -7,7 +7,7 @@ use futures::StreamExt as _;
 use http::{HeaderName, HeaderValue, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, StreamBody, combinators::UnsyncBoxBody};
 use hyper::body::Frame;
-use maud::Markup;
+use maud::Html;
 use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -47,7 +47,7 @@ pub fn text(code: u16, text: &str) -> Response {
     full(code, "text/plain; charset=utf-8", format!("{text}\n"))
 }
 
-pub fn html(code: u16, markup: Markup) -> Response {
+pub fn html(code: u16, markup: Html) -> Response {
     full(code, "text/html; charset=utf-8", markup.into_string())
 }
 

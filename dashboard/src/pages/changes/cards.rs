@@ -1,7 +1,7 @@
 //! The journal's cards on other pages. Each is left out until its changes have arrived, and if they cannot be read; the
 //! page's stream adds it.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use xebec_journal_core::documents::Change;
 
 use super::rows::Rows;
@@ -21,7 +21,7 @@ use crate::{
 /// Changes under one heading of a card; the page of changes has all.
 const SHOWN_MAX: usize = 5;
 
-pub async fn of_object(view: &View, object: &ObjectRef) -> Markup {
+pub async fn of_object(view: &View, object: &ObjectRef) -> Html {
     let conditions = Conditions::of_object(object);
     let Some(list) = view.user.history_if_known(&conditions) else { return html! {} };
     let rows = Rows::new(view, "history").await;
@@ -40,7 +40,7 @@ pub async fn of_object(view: &View, object: &ObjectRef) -> Markup {
 }
 
 /// Who deleted an object that no longer exists. If a controller did, the change that made it do so comes first.
-pub async fn deletion(view: &View, object: &ObjectRef) -> Markup {
+pub async fn deletion(view: &View, object: &ObjectRef) -> Html {
     let conditions = Conditions::of_object(object);
     let Some(list) = view.user.history_if_known(&conditions) else { return html! {} };
     let Some(deletion) = history::deletion(&list.changes) else { return html! {} };
@@ -54,7 +54,7 @@ pub async fn deletion(view: &View, object: &ObjectRef) -> Markup {
     html! { section #deleted.card { h2 { (title) } (rows.days(std::slice::from_ref(change), &[])) } }
 }
 
-pub async fn before_failure(view: &View, failure: Option<Failure>) -> Markup {
+pub async fn before_failure(view: &View, failure: Option<Failure>) -> Html {
     let Some(failure) = failure else { return html! {} };
     let conditions = failure.conditions();
     let Some(list) = view.user.history_if_known(&conditions) else { return html! {} };

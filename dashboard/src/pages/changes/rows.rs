@@ -1,7 +1,7 @@
 //! Changes and gaps as the rows of a timeline.
 
 use jiff::{Timestamp, Zoned};
-use maud::{Markup, html};
+use maud::{Html, html};
 use xebec_journal_core::{
     Action, Author, Gap, GapCause,
     documents::{Change, FieldDifference},
@@ -45,11 +45,11 @@ impl<'a> Rows<'a> {
     }
 
     /// `5 Jan, 14:03:12`.
-    pub fn moment(&self, time: Timestamp) -> Markup {
+    pub fn moment(&self, time: Timestamp) -> Html {
         html! { time datetime=(time) title=(format!("{time:.0}")) { (self.local(time).strftime("%-d %b, %H:%M:%S")) } }
     }
 
-    pub fn days(&self, changes: &[Change], gaps: &[Gap]) -> Markup {
+    pub fn days(&self, changes: &[Change], gaps: &[Gap]) -> Html {
         let today = self.local(self.view.now).date();
         html! {
             @for day in history::days(changes, gaps, &self.view.zone) {
@@ -59,7 +59,7 @@ impl<'a> Rows<'a> {
         }
     }
 
-    fn entry(&self, entry: Entry<'_>) -> Markup {
+    fn entry(&self, entry: Entry<'_>) -> Html {
         match entry {
             Entry::Change(change) => self.change(change, &self.time_of_day(change.time)),
             Entry::Gap(gap) => self.gap(gap),
@@ -71,7 +71,7 @@ impl<'a> Rows<'a> {
     }
 
     /// `when` stands before it. The id keeps its consequences unfolded while newer rows arrive.
-    pub fn change(&self, change: &Change, when: &str) -> Markup {
+    pub fn change(&self, change: &Change, when: &str) -> Html {
         let object = &change.object;
         let id =
             format!("{}/{}/{}/{}/{}", self.card, change.id, object.qualified_resource(), object.namespace, object.name);
@@ -98,7 +98,7 @@ impl<'a> Rows<'a> {
         }
     }
 
-    pub fn gap(&self, gap: &Gap) -> Markup {
+    pub fn gap(&self, gap: &Gap) -> Html {
         html! {
             li.change.warning id=(format!("{}/gap/{}", self.card, gap.first_revision)) {
                 time datetime=(gap.until) { (self.time_of_day(gap.until)) }
@@ -117,7 +117,7 @@ impl<'a> Rows<'a> {
         Conditions { unfold: true, ..Conditions::of_change(id, &self.view.namespace) }.url()
     }
 
-    fn origin(&self, change: &Change) -> Markup {
+    fn origin(&self, change: &Change) -> Html {
         html! {
             @if let Some(author) = &change.author { (client(author)) } @else { "The author was not recorded, and the time is an estimate" }
             " · " a href=(self.url(change.id)) { "change " (change.id) }
@@ -127,7 +127,7 @@ impl<'a> Rows<'a> {
         }
     }
 
-    fn undo(&self, change: &Change) -> Markup {
+    fn undo(&self, change: &Change) -> Html {
         match history::undo_command(change) {
             Some(command) if self.may_undo => {
                 html! { div.undo { code { (command) } button type="button" data-copy=(command) { "Copy" } } }
@@ -136,7 +136,7 @@ impl<'a> Rows<'a> {
         }
     }
 
-    fn differences(&self, change: &Change) -> Markup {
+    fn differences(&self, change: &Change) -> Html {
         let has_own_page = self.view.query.get("change") == change.id.to_string();
         let all = change.differences.len();
         let shown = if has_own_page { all } else { all.min(FIELDS_SHOWN_MAX) };
@@ -154,7 +154,7 @@ impl<'a> Rows<'a> {
         }
     }
 
-    fn consequences(&self, change: &Change) -> Markup {
+    fn consequences(&self, change: &Change) -> Html {
         let objects: usize = change.consequences.iter().map(|consequence| consequence.objects).sum();
         html! {
             @if objects > 0 { details {
@@ -170,7 +170,7 @@ impl<'a> Rows<'a> {
     }
 }
 
-fn sentence(change: &Change) -> Markup {
+fn sentence(change: &Change) -> Html {
     let object = &change.object;
     let page = ObjectRef::new(&object.qualified_resource(), &object.namespace, &object.name);
     let user = change.author.as_ref().map_or("Someone", |author| author.user.as_str());
@@ -178,7 +178,7 @@ fn sentence(change: &Change) -> Markup {
 }
 
 /// The client is the first word of its `User-Agent`.
-fn client(author: &Author) -> Markup {
+fn client(author: &Author) -> Html {
     html! {
         span title=(author.user_agent) { (author.user_agent.split_whitespace().next().unwrap_or("unknown client")) }
         @if !author.address.is_empty() { " · " (author.address) }
@@ -197,7 +197,7 @@ fn gap_cause(cause: &GapCause) -> String {
     }
 }
 
-fn difference(field: &FieldDifference, lines_max: usize) -> Markup {
+fn difference(field: &FieldDifference, lines_max: usize) -> Html {
     html! {
         pre {
             span.field { (field.path) }

@@ -1,6 +1,6 @@
 //! The page of all changes, or of those that meet some conditions.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use xebec_journal_core::documents::{CHANGES_RESOURCE, ChangeList, GROUP, REASON_NO_JOURNAL};
 
 use super::rows::Rows;
@@ -46,7 +46,7 @@ pub async fn page(view: &View) -> Result<Page, ApiError> {
 }
 
 /// Sent as a whole, and not as one types: each half-typed name would make the API server search the journal.
-fn form(view: &View, conditions: &Conditions) -> Markup {
+fn form(view: &View, conditions: &Conditions) -> Html {
     html! {
         form #conditions.filter action="/changes" role="search" {
             @if !view.namespace.is_empty() { input type="hidden" name="namespace" value=(view.namespace); }
@@ -69,7 +69,7 @@ fn form(view: &View, conditions: &Conditions) -> Markup {
     }
 }
 
-async fn timeline(view: &View, conditions: &Conditions, list: &ChangeList) -> Markup {
+async fn timeline(view: &View, conditions: &Conditions, list: &ChangeList) -> Html {
     let rows = Rows::new(view, "change").await;
     let none = if list.next.is_some() { "None in this part of the journal." } else { "No changes were found." };
     let newest = (!conditions.next.is_empty()).then(|| view.url(&[("continue", "")]));
@@ -89,7 +89,7 @@ async fn timeline(view: &View, conditions: &Conditions, list: &ChangeList) -> Ma
 }
 
 /// A cluster that has no such path forbids it too, to all but administrators.
-fn forbidden(view: &View, error: &ApiError) -> Markup {
+fn forbidden(view: &View, error: &ApiError) -> Html {
     let binding = match view.namespace.as_str() {
         "" => "clusterrolebinding".to_owned(),
         namespace => format!("rolebinding --namespace {namespace}"),
@@ -111,7 +111,7 @@ fn forbidden(view: &View, error: &ApiError) -> Markup {
     card("Not permitted", content)
 }
 
-fn no_journal(error: &ApiError) -> Markup {
+fn no_journal(error: &ApiError) -> Html {
     let content = html! {
         @if error.has_reason(REASON_NO_JOURNAL) {
             p.notice.neutral { (error) }

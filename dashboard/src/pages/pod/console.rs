@@ -1,6 +1,6 @@
 //! The tabs for logs and the terminal; scripts fill them.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use xebec_api::meta;
 
 use crate::{
@@ -15,7 +15,7 @@ fn chosen<'a>(view: &'a View, pod: &'a Subject) -> &'a str {
     Some(view.query.get("container")).filter(|name| !name.is_empty()).or(default).or(first).unwrap_or_default()
 }
 
-fn picker(pod: &Subject, chosen: &str) -> Markup {
+fn picker(pod: &Subject, chosen: &str) -> Html {
     html! {
         select name="container" aria-label="Container" data-reload {
             @for container in containers(&pod.value) { option selected[container.name() == chosen] { (container.name()) } }
@@ -23,7 +23,7 @@ fn picker(pod: &Subject, chosen: &str) -> Markup {
     }
 }
 
-pub fn logs(view: &View, pod: &Subject) -> Markup {
+pub fn logs(view: &View, pod: &Subject) -> Html {
     let container = chosen(view, pod);
     let stream = with_query(
         &pod.reference.below("log-stream"),
@@ -44,7 +44,7 @@ pub fn logs(view: &View, pod: &Subject) -> Markup {
 }
 
 /// Connecting takes a click, so that following a link runs no command.
-pub fn terminal(view: &View, pod: &Subject) -> Markup {
+pub fn terminal(view: &View, pod: &Subject) -> Html {
     let container = chosen(view, pod);
     html! {
         div #terminal data-keep data-exec=(with_query(&pod.reference.below("exec"), [("container", container)])) {

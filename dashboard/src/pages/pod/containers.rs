@@ -1,6 +1,6 @@
 //! A pod's summary: where it runs, and each container's state, probes and restarts.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::Value;
 use xebec_api::meta;
 
@@ -21,7 +21,7 @@ use crate::{
     },
 };
 
-pub async fn summary(view: &View, subject: &Subject) -> Result<Markup, ApiError> {
+pub async fn summary(view: &View, subject: &Subject) -> Result<Html, ApiError> {
     let pod = &subject.value;
     let node = meta::str_at(&subject.value, &["spec", "nodeName"]);
     let logs = subject.may(view, "get", "log").await.then(|| subject.reference.below("logs"));
@@ -45,7 +45,7 @@ pub async fn summary(view: &View, subject: &Subject) -> Result<Markup, ApiError>
     })
 }
 
-fn container(view: &View, container: Container, logs: Option<&str>) -> Markup {
+fn container(view: &View, container: Container, logs: Option<&str>) -> Html {
     let summary = container.summary();
     let spec = container.spec;
     let last = &container.status["lastState"]["terminated"];
@@ -95,7 +95,7 @@ fn container(view: &View, container: Container, logs: Option<&str>) -> Markup {
     }
 }
 
-fn probe(probe: &Value) -> Markup {
+fn probe(probe: &Value) -> Html {
     let get = &probe["httpGet"];
     let number = |field: &str| probe[field].as_i64().unwrap_or(0);
     let action = match probe {

@@ -1,6 +1,6 @@
 //! Why a pod has no node yet, node by node.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::Value;
 use xebec_api::meta;
 
@@ -20,7 +20,7 @@ use crate::{
 
 const PAGE_NODES: usize = 25;
 
-pub async fn reasons(view: &View, pod: &Value) -> Result<Markup, ApiError> {
+pub async fn reasons(view: &View, pod: &Value) -> Result<Html, ApiError> {
     let gates: Vec<String> =
         meta::list_at(pod, &["spec", "schedulingGates"]).iter().map(|gate| plain(&gate["name"])).collect();
     let message = condition(pod, "PodScheduled")["message"].as_str();
@@ -36,7 +36,7 @@ pub async fn reasons(view: &View, pod: &Value) -> Result<Markup, ApiError> {
     Ok(card("Why this pod waits", content))
 }
 
-fn by_node(view: &View, pod: &Value, explanation: &Explanation) -> Markup {
+fn by_node(view: &View, pod: &Value, explanation: &Explanation) -> Html {
     let node = |name: &str| link(&ObjectRef::new("nodes", "", name));
     let rejections = match explanation {
         Explanation::Fits(name) => {
