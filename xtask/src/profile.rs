@@ -18,6 +18,7 @@ use xebec_machine::shell;
 use crate::{
     bench,
     build::{self, Need, Profile, root, run_visibly, target_dir},
+    first_build, rocksdb,
 };
 
 /// The PGO profile, and a record of the compiler and lock file that it was taken with.
@@ -137,12 +138,7 @@ pub fn take() -> Result<()> {
     let raw = work.join("raw");
 
     eprintln!("building an instrumented xebec");
-    let mut build = Profile::Dist.cargo(&["rustc", "--package=xebec-cli", "--bin=xebec", "--target-dir"])?;
-    // The last crate's level is that of the link. Any other change of the cargo profile would change the symbols' names.
-    build.arg(work.join("target")).args(["--", "-Copt-level=0"]);
-    let flags = rustflags(format!("-Cprofile-generate={}", raw.display()), &INSTRUMENTED);
-    build.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"));
-    run_visibly(&mut build)?;
+    build_instrumented(&work.join("target"), &raw)?;
 
     // Build scripts are instrumented too.
     if raw.exists() {
@@ -162,6 +158,25 @@ pub fn take() -> Result<()> {
     fs::remove_dir_all(&work)?;
     println!("{PGO_PROFILE} is new: commit it with {ORIGIN}");
     Ok(())
+}
+
+/// Builds in `target` a binary that writes its counts to `raw`.
+fn build_instrumented(target: &Path, raw: &Path) -> Result<()> {
+    let flags = rustflags(format!("-Cprofile-generate={}", raw.display()), &INSTRUMENTED).join("\x1f");
+    let cargo = |subcommand: &str, what: &str| -> Result<Command> {
+        let mut command = Profile::Dist.cargo_without_linking(&[subcommand, "--package=xebec-cli", what])?;
+        command.arg("--target-dir").arg(target).env("CARGO_ENCODED_RUSTFLAGS", &flags);
+        Ok(command)
+    };
+
+    // `Profile::cargo` would compile every crate without counters meanwhile, and the new profile outdates those.
+    let rocksdb = rocksdb::Library::of(Profile::Dist)?;
+    if !rocksdb.exists() {
+        first_build::run(&rocksdb, cargo("build", "--lib")?)?;
+    }
+
+    // The last crate's level is that of the link. Any other change of the cargo profile would change the symbols' names.
+    run_visibly(cargo("rustc", "--bin=xebec")?.args(["--", "-Copt-level=0"]))
 }
 
 /// Runs the benchmarks of the store, the API server and a cluster, then a control plane with all chaos workloads. All stop their processes
