@@ -1,16 +1,14 @@
 //! Failure detector: a waiting candidate ends the leadership of a leader that has failed, long before its lease expires.
 //!
-//! There are four kinds of evidence. A refused connection proves that the leader's API server has exited (ADR 0019). A lease that
-//! is not renewed proves nothing if the store was out of reach, or if all masters are slow. So that counts only after the
-//! [silence](crate::store::Timeouts::silence) that the store's latencies allow, during which this server's own requests were
-//! answered (ADR 0115). The leader's host may [lose packets](super::packet_loss) where others do not. And the leader may say that it
-//! is [starved of CPU](super::starvation), while this host is not.
+//! There are four kinds of evidence. A refused connection proves that the leader's API server has exited (ADR 0019). Its lease may
+//! [not be renewed](super::silence) for too long. The leader's host may [lose packets](super::packet_loss) where others do not. And
+//! the leader may say that it is [starved of CPU](super::starvation), while this host is not.
 
 use super::campaign::{Candidacy, LEASE_SECONDS};
 use super::fence::Holder;
+use super::silence::wait_for_silence;
 use super::starvation::Starvation;
-use crate::store::{Store, StoreError, Timeouts};
-use crate::ticks::until_tick;
+use crate::store::Store;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,11 +21,6 @@ use xebec_apiserver_core::failure_detector::{FailureDetector, ProbeResult, Step}
 
 /// Time that the probed server may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// The bounds of the pause between two reads of the leader's lease.
-const AGE_POLL_MIN: Duration = Duration::from_millis(200);
-const AGE_POLL_MAX: Duration = Duration::from_secs(3);
-/// The store reports a lease's age in whole seconds.
-const AGE_RESOLUTION: Duration = Duration::from_secs(1);
 /// Pause between two attempts to revoke, while the store has no leader.
 const REVOKE_PAUSE: Duration = Duration::from_millis(20);
 
@@ -69,40 +62,6 @@ async fn wait_for_starvation(own: &Starvation, mut writes: watch::Receiver<i64>)
     std::future::pending().await
 }
 
-/// `read_age` gives the time since the lease was renewed, or `None` if it is gone.
-async fn wait_for_silence<Read>(timeouts: &Timeouts, read_age: impl Fn() -> Read)
-where
-    Read: Future<Output = Result<Option<Duration>, StoreError>>,
-{
-    let mut answered_since = Instant::now();
-    loop {
-        let asked = Instant::now();
-        let age = read_age().await;
-        if matches!(age, Ok(None)) {
-            return;
-        }
-
-        let silence = timeouts.silence();
-        if age.is_err() || asked.elapsed() > silence / 2 {
-            answered_since = Instant::now();
-        }
-
-        let age = age.ok().flatten().unwrap_or_default();
-        if age.as_secs() >= silence.as_secs() && answered_since.elapsed() >= silence {
-            return;
-        }
-
-        let pause = silence.saturating_sub(age + AGE_RESOLUTION).clamp(AGE_POLL_MIN, AGE_POLL_MAX);
-        let pause = until_tick(pause).max(AGE_POLL_MIN);
-        let slept = Instant::now();
-        tokio::time::sleep(pause).await;
-        // This process was stalled, and perhaps the leader's was too.
-        if slept.elapsed() > pause + silence / 2 {
-            answered_since = Instant::now();
-        }
-    }
-}
-
 async fn wait_for_exit(server: SocketAddr) {
     let mut failure_detector = FailureDetector::default();
     while let Step::Connect { after } = failure_detector.step(probe(server).await) {
@@ -131,27 +90,6 @@ mod tests {
     use super::*;
     use tokio::net::TcpListener;
 
-    /// The seconds until a leader that renews until `last_renewal` counts as failed, with a store that fails until `store_back`.
-    async fn seconds_until_failed(last_renewal: u64, store_back: u64) -> u64 {
-        let start = Instant::now();
-        let read_age = || async move {
-            let now = start.elapsed().as_secs();
-            if now < store_back {
-                return Err(StoreError::Unavailable("no leader".into()));
-            }
-            Ok(Some(Duration::from_secs(now.saturating_sub(last_renewal))))
-        };
-
-        wait_for_silence(&Timeouts::default(), read_age).await;
-        start.elapsed().as_secs()
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_silent_leader_has_failed_only_after_the_store_has_answered_for_as_long() {
-        assert_eq!(seconds_until_failed(60, 0).await, 62);
-        assert!((10..=11).contains(&seconds_until_failed(0, 9).await), "the last failure was between 8 and 9 s");
-    }
-
     #[tokio::test]
     async fn a_server_is_dead_when_it_hangs_up_and_refuses() {
         let listener = TcpListener::bind(("127.0.0.1", xebec_machine::free_ports(1)[0])).await.expect("a port");
@@ -165,11 +103,5 @@ mod tests {
         assert!(tokio::time::timeout(Duration::from_millis(20), &mut death).await.is_err());
         drop((listener, held));
         tokio::time::timeout(Duration::from_secs(10), death).await.expect("in time").expect("it is noticed");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_lease_that_is_gone_is_noticed_without_the_watch() {
-        let timeouts = Timeouts::default();
-        assert!(tokio::time::timeout(AGE_POLL_MIN, wait_for_silence(&timeouts, async || Ok(None))).await.is_ok());
     }
 }

@@ -7,6 +7,7 @@ mod fence;
 mod packet_loss;
 mod ping;
 mod renewals;
+mod silence;
 mod starvation;
 
 pub use abandoned::AbandonedCandidates;
