@@ -22,13 +22,16 @@ static IN_CERTIFICATES_ONLY: [Algorithm; 2] = [
     &Ecdsa { curve: ECDSA_P521, signature: ECDSA_SHA384, hash: &SHA384 },
 ];
 
-/// ring's provider, unchanged.
+/// ring's provider, which prefers X25519 as Go does. Its own first choice is P-384, which ring computes many times more slowly:
+/// the nodes of a failed master would saturate the others with their handshakes.
 #[expect(
     deprecated,
     reason = "ring has no post-quantum key exchange, but builds without CMake and serves all our cryptography"
 )]
 pub fn ring_provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    use rustls::crypto::ring::{default_provider, kx_group};
+
+    CryptoProvider { kx_groups: vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1], ..default_provider() }
 }
 
 /// ring's provider with these algorithms.
@@ -98,5 +101,16 @@ impl SignatureVerificationAlgorithm for Ecdsa {
 
     fn signature_alg_id(&self) -> AlgorithmIdentifier {
         self.signature
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::NamedGroup;
+
+    #[test]
+    fn a_handshake_begins_with_the_cheapest_key_exchange() {
+        let groups: Vec<_> = super::PROVIDER.kx_groups.iter().map(|group| group.name()).collect();
+        assert_eq!(groups, [NamedGroup::X25519, NamedGroup::secp256r1, NamedGroup::secp384r1]);
     }
 }

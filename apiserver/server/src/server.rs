@@ -17,7 +17,7 @@ use crate::filters::Fairness;
 use crate::filters::traces::read_tracing_config;
 use crate::flags::{EndpointReconciler, Flags};
 use crate::handlers::start_projection;
-use crate::http::{BodyBudget, Metrics, serve};
+use crate::http::{BodyBudget, Metrics, bind, serve};
 use crate::journal::{Journal, Recorder};
 use crate::metrics_api::Summaries;
 use crate::nonresource::Pages;
@@ -52,7 +52,7 @@ const BACKGROUND_GRACE: Duration = Duration::from_secs(2);
 pub fn run(flags: Flags, stop: CancellationToken) -> BoxFuture<'static, Result<(), Error>> {
     let address = SocketAddr::new(flags.bind_address, flags.secure_port);
     Box::pin(async move {
-        let listener = TcpListener::bind(address).await.map_err(|source| Error::Listen { address, source })?;
+        let listener = bind(address).await.map_err(|source| Error::Listen { address, source })?;
         run_on(flags, listener, stop).await
     })
 }

@@ -8,11 +8,14 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
+use nix::sys::socket::{Backlog, listen};
 use std::convert::Infallible;
+use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
+use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
@@ -56,6 +59,13 @@ pub struct Peer {
     pub address: SocketAddr,
     /// Its verified client certificate.
     pub certificate: Option<ClientCertificate>,
+}
+
+/// Listens with the longest accept queue, as Go does. Tokio's 128 connections overflow when a failed master's nodes arrive.
+pub(crate) async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+    let listener = TcpListener::bind(address).await?;
+    listen(&listener, Backlog::MAXCONN)?;
+    Ok(listener)
 }
 
 /// Serves connections until `stop`, then lets requests finish for `grace`. While the store is unreachable, connections close
@@ -116,6 +126,13 @@ pub async fn serve<H, F>(
     }
 }
 
+/// Fails if the client has given up while its connection waited. Handshakes for such clients would keep the wait longer than
+/// every client's timeout, so that none connects.
+async fn until_client_hello(stream: &TcpStream) -> io::Result<()> {
+    let is_closed = stream.ready(Interest::READABLE).await?.is_read_closed();
+    if is_closed { Err(io::ErrorKind::ConnectionAborted.into()) } else { Ok(()) }
+}
+
 async fn connection<H, F>(
     acceptor: tokio_rustls::TlsAcceptor,
     stream: TcpStream,
@@ -132,7 +149,11 @@ async fn connection<H, F>(
         tracing::debug!(%address, %error, "listener: no delay");
     }
 
-    let stream = match tokio::time::timeout(HANDSHAKE_TIMEOUT, HANDSHAKES.run(acceptor.accept(stream))).await {
+    let handshake = async {
+        until_client_hello(&stream).await?;
+        acceptor.accept(stream).await
+    };
+    let stream = match tokio::time::timeout(HANDSHAKE_TIMEOUT, HANDSHAKES.run(handshake)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {
             tracing::debug!(%address, %error, "TLS handshake");
@@ -211,5 +232,41 @@ async fn connection<H, F>(
             }
         }
         () = stays_silent => tracing::debug!(%address, "closed a connection that sent no request"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::AsyncWriteExt as _;
+
+    async fn on_loopback() -> (TcpListener, SocketAddr) {
+        let listener = bind(([127, 0, 0, 1], 0).into()).await.unwrap();
+        let address = listener.local_addr().unwrap();
+        (listener, address)
+    }
+
+    #[tokio::test]
+    async fn hundreds_of_clients_connect_before_the_first_is_accepted() {
+        let (_listener, address) = on_loopback().await;
+        let connections = futures::future::try_join_all((0..300).map(|_| TcpStream::connect(address)));
+        assert_eq!(tokio::time::timeout(HANDSHAKE_TIMEOUT, connections).await.unwrap().unwrap().len(), 300);
+    }
+
+    #[tokio::test]
+    async fn only_a_client_that_still_waits_gets_a_handshake() {
+        let (listener, address) = on_loopback().await;
+        let mut client = TcpStream::connect(address).await.unwrap();
+        client.write_all(b"hello").await.unwrap();
+        let (accepted, _) = listener.accept().await.unwrap();
+        until_client_hello(&accepted).await.unwrap();
+
+        drop(client);
+        let is_noticed = async {
+            while until_client_hello(&accepted).await.is_ok() {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::time::timeout(HANDSHAKE_TIMEOUT, is_noticed).await.unwrap();
     }
 }

@@ -22,6 +22,7 @@ pub use chunked::{chunked_reply, coalesce, fallible_body, paced};
 pub use client_certificate::{ClientCertificate, Issuer};
 pub use error::{negotiation_status, options_status, status_reply, status_reply_to};
 pub use exchange::{Exchange, attributes, is_proxied, random_uuid, waiting};
+pub(crate) use listener::bind;
 pub use listener::{Peer, serve};
 pub use metrics::{Metrics, Outcome, RequestLabels};
 pub use reply::{Body, Reply, accepts_gzip, bytes_reply, empty_body, full_body, json_reply, stream_body, text_reply};
