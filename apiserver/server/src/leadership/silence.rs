@@ -104,7 +104,7 @@ mod tests {
         let renewed = Cell::new(Instant::now());
         let read_age = || async {
             reads.set(reads.get() + 1);
-            tokio::time::sleep(Duration::from_millis(millis(reads.get()))).await;
+            tokio::time::advance(Duration::from_millis(millis(reads.get()))).await;
             if reads.get() <= 30 {
                 renewed.set(Instant::now());
             }
